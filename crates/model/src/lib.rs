@@ -17,6 +17,7 @@ pub mod cloud_event;
 pub mod compression;
 pub mod crc;
 pub mod error;
+pub mod fanout;
 pub mod format;
 pub mod glob;
 pub mod ids;

@@ -19,6 +19,8 @@ use std::cell::OnceCell;
 
 /// The extension that counts the triggers and replies through which an event has passed.
 pub const HOPS: &str = "hops";
+/// The extension that bounds the copies of an event: see [`model::fanout`].
+pub const FANOUT: &str = "fanout";
 /// The `type` of a record that is no CloudEvent.
 pub const PLAIN_TYPE: &str = "polylog.message";
 /// Patterns see no later header of a record.
@@ -96,6 +98,11 @@ impl<'a> Event<'a> {
     /// The value of [`HOPS`], or 0.
     pub fn hops(&self) -> u32 {
         self.attribute(HOPS).and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+
+    /// The value of [`FANOUT`], or 1.
+    pub fn fanout(&self) -> u32 {
+        self.attribute(FANOUT).and_then(|text| text.parse().ok()).unwrap_or(1)
     }
 
     /// The stored attributes and content type of a copy in binary mode, with this count of hops.
@@ -191,6 +198,7 @@ fn plain<'a>(record: &Record<'a>, at: Position<'_>) -> CloudEvent<'a> {
     attributes.extend(text(record.key).map(|key| Attribute::text(PARTITION_KEY, key)));
     // A copy that lost another attribute on its way must still end its circle.
     attributes.extend(header(&Spelling::Stored.header(HOPS)).map(|hops| Attribute::literal(HOPS, hops)));
+    attributes.extend(header("ce_fanout").map(|fanout| Attribute::text(FANOUT, fanout)));
     CloudEvent::new(attributes, data)
 }
 

@@ -16,7 +16,7 @@
 //!               | [16: sender (`auth/sender.rs`)] | [32: client text] | [128: queue id varint | generation varint]]
 //! | [8: source topic text] | [64: redrives u8]
 //! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text
-//!                               | u8 0, or 1 and the route to that queue: sent }]
+//!                               | u8 0, or 1 and the route to that queue: sent } | [fan-out varint, from format 5 on]]
 //! sent: topic text | keys varint, each { bytes }
 //! ```
 
@@ -62,6 +62,9 @@ pub struct RecordMeta {
     pub deaths: Option<Arc<Deaths>>,
     /// See [`Deaths::redrives`]. The count outlives the history.
     pub redrives: u8,
+    /// The [fan-out](model::fanout) of a dead letter since a consumer last rejected it, or 0 if the letter has not
+    /// multiplied. Stored only with `deaths`.
+    pub fanout: u32,
     /// Set while the record is delayed.
     pub later: Option<DelayedRoute>,
 }
@@ -168,8 +171,9 @@ impl RecordMeta {
         let topic = (flags & HAS_TOPIC != 0).then(|| fields.text());
         let redrives = if flags & HAS_REDRIVES != 0 { fields.u8() } else { 0 };
         let deaths = (!fields.failed() && !fields.is_empty()).then(|| Arc::new(read_deaths(&mut fields, redrives)));
+        let fanout = if fields.is_empty() { 0 } else { u32::try_from(fields.varint()).unwrap_or(u32::MAX) };
         if fields.end().is_ok() {
-            RecordMeta { arrival_ms, expires_ms, priority, keys, topic, deaths, redrives, later }
+            RecordMeta { arrival_ms, expires_ms, priority, keys, topic, deaths, redrives, fanout, later }
         } else {
             RecordMeta::default()
         }
@@ -200,6 +204,9 @@ impl RecordMeta {
         }
         if let Some(deaths) = &self.deaths {
             put_deaths(&mut out, deaths);
+            if self.fanout > 0 {
+                write_u64(&mut out, self.fanout.into());
+            }
         }
         out
     }
@@ -223,10 +230,11 @@ impl RecordMeta {
     }
 
     /// True if dead-lettering to `queue` would form a cycle: the record died there before, and no consumer has rejected
-    /// it since.
+    /// it since. A full history may have forgotten that death, so it counts as naming every queue in its last row.
     pub fn would_cycle(&self, queue: &str) -> bool {
         let rows = self.deaths.as_ref().map_or(&[][..], |deaths| &deaths.rows);
         let last_there = rows.iter().position(|row| *row.queue == *queue);
+        let last_there = last_there.or((rows.len() >= ROWS_MAX).then_some(ROWS_MAX - 1));
         last_there.is_some_and(|at| rows[..=at].iter().all(|row| row.why != SettleReason::Rejected))
     }
 }
@@ -373,6 +381,7 @@ mod tests {
             arrival_ms: Some(3),
             priority: 7,
             redrives: 2,
+            fanout: 300,
             topic: Some("source".into()),
             keys: vec!["k".into(), "l".into()],
             ..RecordMeta::default()

@@ -174,3 +174,31 @@ fn the_page_for_users_lists_every_reason() {
     let listed: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     assert_eq!(listed, DropReason::ALL.iter().map(|reason| reason.as_str()).collect::<Vec<_>>());
 }
+
+/// Declares a queue that passes each record on to `topic` at once.
+fn overflowing(name: &str, topic: &str, key: &str) -> Command {
+    let ledger = Arc::new(Settings { records_max: Some(0), has_dead_letters: true, ..Settings::default() });
+    let dead_letter = Some(DeadLetter { topic: topic.into(), key: Some(key.as_bytes().into()) });
+    queue(name, QueueSettings { ledger, dead_letter, ..QueueSettings::default() })
+}
+
+#[test]
+fn dead_letters_stop_multiplying_at_the_limit_of_copies() {
+    let mut system = after(system(), exchange("r"));
+    for name in (0..102).map(|number| number.to_string()) {
+        system.call_all([overflowing(&name, "r", "k"), Command::Bind(binding("r", &name))]);
+    }
+    let system = later(after(system, send(route("", "0"))));
+    // Each of the first 101 copies would become 100 more.
+    assert_eq!(Vec::from_iter(system.members[0].shard.stats().drops.iter()), [(DropReason::Cycle, 101)]);
+}
+
+#[test]
+fn a_cycle_ends_although_it_is_longer_than_the_history_of_a_dead_letter() {
+    let mut system = system();
+    for number in 0..70 {
+        system.call_all([overflowing(&number.to_string(), "", &((number + 1) % 70).to_string())]);
+    }
+    let system = later(after(system, send(route("", "0"))));
+    assert_eq!(Vec::from_iter(system.members[0].shard.stats().drops.iter()), [(DropReason::Cycle, 1)]);
+}

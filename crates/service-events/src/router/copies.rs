@@ -9,6 +9,7 @@
 //!
 //! Every copy is a CloudEvent in binary mode: its attributes are headers, which a transform of the value cannot remove.
 //! The attribute `hops` counts the triggers and webhook replies that an event has passed, and so ends a routing loop.
+//! The attribute `fanout` ends a loop sooner if the event multiplies on its way ([`model::fanout`]).
 //! A dead letter holds the event before its transform, so a user can mend the transform and then redrive the letter.
 
 use crate::definitions::{Destination, HOPS_MAX, ORIGIN, Owner};
@@ -24,6 +25,7 @@ use kernel::ledger::queue::SettleReason;
 use model::NamespaceId;
 use model::batch::{self, Builder, Record};
 use model::cloud_event::{CONTENT_TYPE, Spelling};
+use model::fanout::{self, FANOUT_MAX};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
 use std::cell::OnceCell;
@@ -77,6 +79,7 @@ pub(super) struct EventCopy {
     /// The record's timestamp. A retry must send the same bytes, because the shard finds the result of a schema
     /// validation by the hash of the batch.
     pub made_ms: u64,
+    fanout: u32,
     original: Arc<Content>,
     transformed: Option<Content>,
     /// The bytes of JSON that the transform has read.
@@ -104,6 +107,10 @@ pub(super) struct Original<'a> {
     origin: Origin,
     /// The value of the attribute `hops` in the copies.
     hops: u32,
+    /// The fan-out with which the event has arrived.
+    fanout: u32,
+    /// The factor by which the next copies raise that fan-out.
+    pub copy_count: usize,
     now_ms: u64,
     content: OnceCell<Arc<Content>>,
 }
@@ -158,28 +165,36 @@ impl<'a> Original<'a> {
     /// A record of the trigger's topic.
     pub fn new(event: Event<'a>, record: Record<'a>, origin: Origin, now_ms: u64) -> Original<'a> {
         let hops = event.hops().saturating_add(u32::from(!planted(Bug::HopsNotCounted)));
-        Original { hops, event, record, origin, now_ms, content: OnceCell::new() }
+        let fanout = if hops > 1 { fanout::of(&record) } else { 1 };
+        Original { hops, fanout, copy_count: 1, event, record, origin, now_ms, content: OnceCell::new() }
     }
 
-    /// A redrive is a user's decision, so the count of hops starts again.
+    /// A redrive is a user's decision, so the hops and the fan-out start again.
     pub fn redriven(self) -> Original<'a> {
-        Original { hops: 1, ..self }
+        Original { hops: 1, fanout: 1, ..self }
     }
 
-    /// True for a dead letter that has exceeded the hop limit. A topic with the name of a dead-letter queue receives
+    /// True for a dead letter that has exceeded either limit. A topic with the name of a dead-letter queue receives
     /// those letters too. A trigger on that topic must skip them, or each letter would cause another, for ever.
     pub fn is_spent_letter(&self) -> bool {
-        self.hops > HOPS_MAX && self.origin == ORIGIN && header(&self.record, ERROR).is_some()
+        (self.hops > HOPS_MAX || self.fanout > FANOUT_MAX)
+            && self.origin == ORIGIN
+            && header(&self.record, ERROR).is_some()
     }
 
     /// The copy for one of the rule's targets. With `failure`, the copy is a dead letter from the start.
     pub fn copy(&self, rule: &Rule, source: Source, target: Option<u8>, failure: Option<Failure>) -> EventCopy {
         let original = self.content.get_or_init(|| Arc::new(self.content_with(None))).clone();
         let made_ms = self.now_ms;
-        let mut copy = EventCopy { source, target, made_ms, original, transformed: None, read_bytes: 0, failure };
+        let fanout = fanout::times(self.fanout, self.copy_count);
+        let mut copy =
+            EventCopy { source, target, made_ms, fanout, original, transformed: None, read_bytes: 0, failure };
         let transform = target.and_then(|index| rule.targets.get(usize::from(index))?.1.as_ref());
         if self.hops >= HOPS_MAX {
             let reason = format_args!("the event has reached {HOPS_MAX} hops, and seems to go round in a circle");
+            copy.failure = Some(Failure::new(SettleReason::Failed, reason));
+        } else if self.hops > 1 && fanout > FANOUT_MAX {
+            let reason = format_args!("the event would multiply into more than {FANOUT_MAX} copies");
             copy.failure = Some(Failure::new(SettleReason::Failed, reason));
         } else if let (Some(transform), None) = (transform, &copy.failure) {
             let (output, read_bytes) = transform.apply_with_cost(&self.event);
@@ -212,7 +227,7 @@ impl<'a> Original<'a> {
         if let Some(output) = &output {
             put(CONTENT_TYPE.as_bytes(), Some(output.content_type.as_bytes()));
         }
-        for (name, value) in event.headers(self.hops).iter().filter(|(name, _)| stays(name)) {
+        for (name, value) in event.headers(self.hops).iter().filter(|(name, _)| stays(name) && name != fanout::HEADER) {
             put(name, Some(value));
         }
         // Protocols such as AMQP keep their own properties in the first header, which no other protocol can read.
@@ -289,6 +304,10 @@ impl EventCopy {
                 put(TARGET, rule.targets[usize::from(index)].0.to_string().as_bytes());
                 put(TARGET_INDEX, index.to_string().as_bytes());
             }
+        }
+        if self.fanout > 1 {
+            fanout::write_header(headers, self.fanout);
+            count += 1;
         }
         headers.extend_from_slice(&content.headers);
         records.push(self.made_ms as i64, content.key.as_deref(), content.value.as_deref(), (count, headers));

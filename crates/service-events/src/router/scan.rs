@@ -83,6 +83,34 @@ pub(super) struct Slice<'a> {
     pub available_bytes: &'a mut usize,
 }
 
+/// The triggers that match one event. A slice reuses the vectors.
+#[derive(Default)]
+struct Matched {
+    lanes: Vec<usize>,
+    copies: CopyCounts,
+}
+
+/// For each owner of a matching trigger: one of that owner's lanes, and the number of the owner's copies.
+#[derive(Default)]
+struct CopyCounts(Vec<(usize, usize)>);
+
+impl CopyCounts {
+    fn of_owner(&mut self, lanes: &[TriggerLane], lane: usize) -> &mut usize {
+        let user = |lane: usize| &lanes[lane].pending.rule.owner.user;
+        let at = self.0.iter().position(|(known, _)| user(*known) == user(lane)).unwrap_or(self.0.len());
+        if at == self.0.len() {
+            self.0.push((lane, 0));
+        }
+        &mut self.0[at].1
+    }
+
+    /// An event's budget of copies is divided among the owners first, and then among each owner's copies. Otherwise a
+    /// reader with hundreds of triggers could turn the events of other users into dead letters.
+    fn divisor(&mut self, lanes: &[TriggerLane], lane: usize) -> usize {
+        *self.of_owner(lanes, lane) * self.0.len()
+    }
+}
+
 impl Scan {
     pub fn new(from: u64, read: ReadReply, memory: &ScanMemory) -> Scan {
         let mut charge = memory.read.charge();
@@ -108,7 +136,7 @@ impl Scan {
         }
         self.slice_count += 1;
         let mut work = 0;
-        let mut matched = Vec::new();
+        let mut matched = Matched::default();
         let sliced = loop {
             let ended = match self.open.take() {
                 Some(open) => self.match_batch(open, &mut slice, &mut work, &mut matched),
@@ -168,7 +196,7 @@ impl Scan {
         open: OpenBatch,
         slice: &mut Slice<'_>,
         work: &mut usize,
-        matched: &mut Vec<usize>,
+        matched: &mut Matched,
     ) -> Option<Sliced> {
         let header = open.header;
         let (mut number, at) = open.next;
@@ -220,20 +248,26 @@ impl Slice<'_> {
         record: Record<'_>,
         origin: Origin,
         work: &mut usize,
-        matched: &mut Vec<usize>,
+        matched: &mut Matched,
     ) -> Option<Sliced> {
         let topic = self.topic;
         let partition = self.partition;
         let timestamp_ms = record.timestamp_ms;
         let event = Event::read(&record, event::Position { topic, partition, offset, timestamp_ms });
+        let Matched { lanes: matched, copies } = matched;
         let matching = self.index.matching(&event, matched);
         *work += RECORD_WORK + record.fields.len() + matching.steps as usize;
-        let original = Original::new(event, record, origin, self.now.wall_ms);
+        let mut original = Original::new(event, record, origin, self.now.wall_ms);
         if original.is_spent_letter() {
             return None;
         }
+        copies.0.clear();
+        for &lane in matched.iter().chain(matching.undecided.iter().map(|(lane, _)| lane)) {
+            *copies.of_owner(self.lanes, lane) += self.lanes[lane].pending.rule.targets.len();
+        }
         let undecided = matching.undecided.iter().map(|(lane, why)| (*lane, Some(Failure::rejected(why))));
         for (lane, failure) in matched.iter().map(|lane| (*lane, None)).chain(undecided) {
+            original.copy_count = copies.divisor(self.lanes, lane);
             let available_bytes = *self.available_bytes;
             if !self.lanes[lane].take_event(self.now, offset, &original, failure.as_ref(), self.available_bytes) {
                 return Some(Sliced::RoundFull);

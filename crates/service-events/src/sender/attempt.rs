@@ -90,7 +90,7 @@ impl Answered {
         let Call { endpoint, meta, .. } = &self.call;
         let Some(name) = &endpoint.webhook.reply_topic else { return Ok(Vec::new()) };
         let now = self.task.now();
-        let records = verdict::replies(&response, meta.hops, now.wall_ms)?;
+        let records = verdict::replies(&response, meta.hops, meta.fanout, now.wall_ms)?;
         if records.is_empty() {
             return Ok(Vec::new());
         }

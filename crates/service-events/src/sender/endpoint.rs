@@ -51,6 +51,7 @@ pub struct EventMeta {
     pub event_id: String,
     pub first_offset: u64,
     pub hops: u32,
+    pub fanout: u32,
 }
 
 /// Why the sender has given a record up.
@@ -119,7 +120,7 @@ impl Endpoint {
         let id = format!("msg_{}", base64::write_id(&digest.finalize()[..18]));
         let event_id = event.attribute("id").unwrap_or_default();
         let event_id = event_id[..event_id.floor_char_boundary(EVENT_ID_BYTES_MAX)].to_owned();
-        Some((EventMeta { id, event_id, first_offset: offset, hops: event.hops() }, event))
+        Some((EventMeta { id, event_id, first_offset: offset, hops: event.hops(), fanout: event.fanout() }, event))
     }
 
     /// # Errors

@@ -372,17 +372,20 @@ fn one_owner_with_any_number_of_silent_endpoints_leaves_slots_to_other_owners() 
 #[test]
 fn a_reply_is_stored_before_the_acknowledgement_and_a_circle_ends() {
     let mut rig = Rig::new([Webhook { reply_topic: Some("replies".into()), ..webhook("a") }]);
-    let record = rig.record(&[("ce_hops", "3")]);
+    let record = rig.record(&[("ce_hops", "3"), ("ce_fanout", "7")]);
     assert_eq!(rig.attempt(record, answer(200, &REPLY)).1, None);
     let sent = rig.others.pop().unwrap();
     let Command::Publish(publish) = &sent.command else { panic!("{sent:?}") };
     let stored = Records::of(&publish.batch.bytes()[HEADER_BYTES..], publish.batch.header()).next().unwrap().unwrap();
     assert!(sent.shard == ShardId(1) && stored.headers().any(|header| header == (b"ce_hops", Some(b"4"))));
+    assert_eq!(model::fanout::of(&stored), 7);
     assert!(stored.headers().skip(1).any(|(name, _)| name == b"subject"), "consumers skip the first header");
     assert!(publish.needs_sync, "a reply topic may acknowledge before the sync");
     rig.reply(sent.request_id, Reply::Published(Err(PublishError::LogFailed)));
     assert!(matches!(rig.resolutions.pop(), Some(Resolution::Release { counts: true, .. })));
 
+    let record = rig.record(&[("ce_hops", "3"), ("ce_fanout", "10001")]);
+    assert!(letter_headers(&rig.attempt(record, answer(200, &REPLY)).1.unwrap())["webhook-error"].contains("multiply"));
     let record = rig.record(&[("ce_hops", "15")]);
     assert!(letter_headers(&rig.attempt(record, answer(200, &REPLY)).1.unwrap())["webhook-error"].contains("circle"));
     let record = rig.record(&[]);

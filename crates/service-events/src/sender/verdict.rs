@@ -6,7 +6,7 @@
 //! Source: RFC 9110, section 10.2.3 (`Retry-After`); the data plane contract of Knative Eventing (replies).
 
 use crate::definitions::{HOPS_MAX, ORIGIN};
-use crate::event::HOPS;
+use crate::event::{FANOUT, HOPS};
 use bytes::Bytes;
 use chrono::DateTime;
 use contract::service::{ANSWER_BYTES_MAX, HttpResponse, Outcome};
@@ -17,6 +17,7 @@ use kernel::catalog::Topic;
 use model::ShardId;
 use model::batch::{self, NewRecord};
 use model::cloud_event::{Attribute, CloudEvent, PARTITION_KEY};
+use model::fanout::{self, FANOUT_MAX};
 use model::partitioner::place_of;
 use std::collections::BTreeMap;
 
@@ -78,11 +79,11 @@ impl DeliveryResult {
     }
 }
 
-/// The records for the events in a successful answer to an event with `hops`. Most answers hold none.
+/// The records for the events in a successful answer to an event with `hops` and `fanout`. Most answers hold none.
 ///
 /// # Errors
 /// The verdict for an answer whose events cannot be stored.
-pub fn replies(response: &HttpResponse, hops: u32, now_ms: u64) -> Result<Vec<NewRecord>, DeliveryResult> {
+pub fn replies(response: &HttpResponse, hops: u32, fanout: u32, now_ms: u64) -> Result<Vec<NewRecord>, DeliveryResult> {
     let headers = response.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes()));
     match contract::cloud_event::of_http(headers, &response.body) {
         Ok(None) => Ok(Vec::new()),
@@ -91,7 +92,15 @@ pub fn replies(response: &HttpResponse, hops: u32, now_ms: u64) -> Result<Vec<Ne
         }
         _ if response.is_cut => Err(DeliveryResult::failed("the reply broke off".to_owned())),
         Err(_) => Err(DeliveryResult::Dead("the reply is no valid CloudEvent".to_owned())),
-        Ok(Some(events)) => events.into_iter().map(|event| record_of(event, hops, now_ms)).collect(),
+        Ok(Some(events)) => {
+            let fanout = fanout::times(fanout, events.len());
+            if fanout > FANOUT_MAX {
+                return Err(DeliveryResult::Dead(format!(
+                    "the reply would multiply the event beyond {FANOUT_MAX} copies"
+                )));
+            }
+            events.into_iter().map(|event| record_of(event, hops, fanout, now_ms)).collect()
+        }
     }
 }
 
@@ -119,14 +128,17 @@ pub fn publishes(topic: &Topic, records: Vec<NewRecord>, spare: usize) -> Vec<(S
     parts.into_iter().filter_map(publish).collect()
 }
 
-/// An endpoint that drops or lowers the attribute `hops` cannot keep a circle alive.
-fn record_of(mut event: CloudEvent<'_>, hops: u32, now_ms: u64) -> Result<NewRecord, DeliveryResult> {
+/// An endpoint that drops or lowers the attributes `hops` and `fanout` cannot keep a circle alive.
+fn record_of(mut event: CloudEvent<'_>, hops: u32, fanout: u32, now_ms: u64) -> Result<NewRecord, DeliveryResult> {
     let stated = event.attribute(HOPS).and_then(|text| text.parse().ok());
     let hops = hops.max(stated.unwrap_or(0)).saturating_add(1);
     if hops >= HOPS_MAX {
         return Err(DeliveryResult::Dead(format!("the reply would be hop {HOPS_MAX}, so the events run in a circle")));
     }
     event.set(Attribute::literal(HOPS, hops.to_string()));
+    if fanout > 1 {
+        event.set(Attribute::text(FANOUT, fanout.to_string()));
+    }
     let owned = |name| event.attribute(name).map(|text| Bytes::copy_from_slice(text.as_bytes()));
     let subject = owned("type").filter(|text| text.len() <= SUBJECT_BYTES_MAX).map(|text| ("subject".into(), text));
     // Every head skips the first header of another origin's record, so that place must hold no attribute.

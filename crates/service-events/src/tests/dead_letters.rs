@@ -5,11 +5,13 @@ use super::world::{Message, World, bodies, record, to_queue, to_topic, trigger};
 use crate::definitions::{Destination, HOPS_MAX, Target, TransformText};
 use kernel::api::check::VALIDATION;
 use kernel::api::command::{Compaction, Origin, TopicSettings};
+use kernel::api::queue::DeadLetter;
 use kernel::api::queue::{Bind, BindTo, DeclareExchange, ExchangeSettings, Move, MoveTo, QueueSettings, Route};
 use kernel::ledger::queue::{Overflow, Settings, SettleReason};
 use kernel::routing::Kind;
 use kernel::{Command, Reply};
 use model::batch::{self, NewRecord, Numbering};
+use model::fanout::FANOUT_MAX;
 use model::{ShardId, TopicId};
 
 const DEAD: &str = "trigger.t.dead";
@@ -171,14 +173,66 @@ fn an_event_that_no_frame_holds_for_all_bound_queues_becomes_a_dead_letter() {
 #[test]
 fn hops_end_a_circle_through_a_binding_and_a_circle_through_the_dead_letters() {
     let mut world = world_with(|world| add_exchange(world, "back", [BindTo::Queue("bus".into())]));
+    let back = Target { to: Destination::Exchange { name: "back".into(), key: Some("k".into()) }, transform: None };
+    world.put(trigger("t", "bus", "{}", [back]));
     world.publish("bus", 0, ["round"]);
-    let hops = Vec::from_iter(world.take("healthy").iter().map(|copy| copy.headers["ce_hops"].parse::<u32>().unwrap()));
+    let copies = world.read("bus", 0).split_off(1);
+    let hops = Vec::from_iter(copies.iter().map(|copy| copy.headers["ce_hops"].parse::<u32>().unwrap()));
     assert_eq!(hops, Vec::from_iter(1..HOPS_MAX));
-    assert_eq!(reasons(&world.take(DEAD)), ["the event has reached 16 hops, and seems to go round in a circle"; 2]);
+    assert_eq!(reasons(&world.take(DEAD)), ["the event has reached 16 hops, and seems to go round in a circle"]);
 
     world.add_topic("trigger.u.dead", 1, TopicSettings::default());
     world.put(trigger("u", "trigger.u.dead", "{}", [to_queue("healthy")]));
     delete_queue(&mut world, "healthy");
     world.publish("trigger.u.dead", 0, ["round"]);
     assert_eq!(world.take("trigger.u.dead").len(), HOPS_MAX as usize);
+}
+
+/// An event that can become 100 copies, so that a test reaches the limit soon.
+fn publish_nearly_spent(world: &mut World) {
+    let fanout = (FANOUT_MAX / 100).to_string();
+    let headers = vec![("ce_hops".into(), Some("1".into())), ("ce_fanout".into(), Some(fanout.into()))];
+    world.append("bus", 0, batch::build(&[NewRecord { headers, ..record("round") }], Numbering::NONE));
+}
+
+/// A queue that passes each message on to the exchange at once.
+fn overflowing_into(exchange: &str) -> QueueSettings {
+    let ledger = Settings { records_max: Some(0), has_dead_letters: true, ..Settings::default() };
+    let dead_letter = Some(DeadLetter { topic: exchange.into(), key: Some(b"k"[..].into()) });
+    QueueSettings { ledger: ledger.into(), dead_letter, ..QueueSettings::default() }
+}
+
+#[test]
+fn a_circle_that_triples_an_event_ends_at_the_limit_of_copies() {
+    for way in ["targets", "triggers", "bindings", "dead letters"] {
+        let mut world = World::new(1);
+        let topics = if matches!(way, "targets" | "triggers") { &["bus"][..] } else { &["bus", "second", "third"] };
+        topics.iter().for_each(|name| world.add_topic(name, 1, TopicSettings::default()));
+        let back = add_exchange(&mut world, "back", topics.iter().map(|name| BindTo::Queue((*name).into())));
+        world.add_queue("passing", overflowing_into("back"));
+        let (names, targets) = match way {
+            "targets" => (&["a"][..], vec![back; 3]),
+            "dead letters" => (&["a", "b", "c"][..], vec![to_queue("passing")]),
+            _ => (&["a", "b", "c"][..], vec![back]),
+        };
+        for (name, topic) in names.iter().zip(topics.iter().cycle()) {
+            world.put(trigger(name, topic, "{}", targets.clone()));
+        }
+        publish_nearly_spent(&mut world);
+        let letters = world.take("trigger.a.dead");
+        assert_eq!(reasons(&letters)[0], "the event would multiply into more than 10000 copies", "{way}");
+        assert_eq!(world.read("bus", 0).len(), 121 + usize::from(topics.len() > 1), "{way}");
+    }
+}
+
+#[test]
+fn a_user_with_many_triggers_spends_only_its_own_part_of_the_copies() {
+    let mut world = world_with(|_| to_queue("healthy"));
+    world.add_queue("eves", QueueSettings::default());
+    world.set_user("eve", Some([".*"; 3]));
+    for number in 0..25 {
+        world.as_user("eve", |world| world.put(trigger(&number.to_string(), "bus", "{}", vec![to_queue("eves"); 5])));
+    }
+    publish_nearly_spent(&mut world);
+    assert_eq!((world.take("healthy").len(), world.take("eves").len()), (2, 0));
 }

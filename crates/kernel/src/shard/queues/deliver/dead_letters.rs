@@ -11,8 +11,9 @@
 //! `build_dead_letter` chooses the destinations. The dead-letter topic is an exchange (`routing/`), not a log.
 //! Delayed records (`publish/delays.rs`) leave their internal queues through the same backlog.
 //!
-//! A dead letter is dropped if the topic is missing, if no binding matches, or if the letter cycles without a consumer
-//! rejecting it. A full queue that rejects publishes takes the letter beyond its limit (`publish/overflow.rs`).
+//! A dead letter is dropped if the topic is missing or no binding matches. It is also dropped if it cycles, or
+//! multiplies beyond the limit of [`model::fanout`], without a consumer rejecting it. A full queue that rejects
+//! publishes takes the letter beyond its limit (`publish/overflow.rs`).
 //!
 //! The ledger leases backlog records to itself, so no consumer gets them. After a restart they are ready again, and
 //! limits and TTLs apply anew.
@@ -23,6 +24,7 @@
 use super::dispatch::Discards;
 use crate::api::coordinator::LogCapacity;
 use crate::api::origin::Origin;
+use crate::api::provenance;
 use crate::api::queue::{Attributes, DeadLetter, DeadLetterRoute, Death, Deaths, Queue, Route, VOLATILE_FROM};
 use crate::api::record_meta::{DelayedRoute, RecordMeta};
 use crate::format::v1::entry::weigh;
@@ -39,6 +41,8 @@ use crate::telemetry::drops::{DropReason, Dropped};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Batch, Record, Records};
+use model::fanout::{self, FANOUT_MAX};
+use model::format::Format;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{NamespaceId, Now, PartitionId};
@@ -457,7 +461,7 @@ impl QueueOps<'_> {
         };
         let death = Death { queue: queue.name.clone(), why, count: 1, first_ms: now.wall_ms, sent: None };
         let priority = record_meta.priority;
-        let record_meta =
+        let mut record_meta =
             record_meta.dead_lettered(death, DeadLetterRoute { topic: topic.clone(), keys: keys.clone() });
         let routed = self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&Attributes::of(&record)));
         let mut queues = routed.ok().filter(|queues| !queues.is_empty()).ok_or(DropReason::Unroutable)?;
@@ -478,11 +482,36 @@ impl QueueOps<'_> {
         }
         let route = &Route::plain(topic.clone(), keys, batch_of_one(&record, origin), origin);
         let mut conversions = self.plan_conversions(now, &mut queues, Passing { namespace, route, user: None });
+        // The check for cycles follows one path. Twelve queues that expire into one fanout exchange offer 12! paths.
+        let copy_count = self.forwarding_count(&queues, conversions.as_deref());
+        if why == SettleReason::Rejected {
+            record_meta.fanout = 0;
+        } else if copy_count > 1 && self.journal.config().format.allows(Format::V5) {
+            let has_multiplied = record_meta.fanout > 0;
+            record_meta.fanout = fanout::times(record_meta.fanout, copy_count);
+            if has_multiplied && record_meta.fanout > FANOUT_MAX {
+                return Err(DropReason::Cycle);
+            }
+        }
         if let Some(conversions) = &mut conversions {
             self.pass_history_on(namespace, topic, &record_meta, why, conversions);
         }
-        let batch = record_meta.attach_to(&route.batch).ok_or(DropReason::Unreadable)?;
+        let event = fanout::multiplied(&route.batch, copy_count, provenance::kept(route.batch.header()));
+        let batch = record_meta.attach_to(event.as_ref().unwrap_or(&route.batch)).ok_or(DropReason::Unreadable)?;
         Ok(Letter { batch, queues, priority, chosen: None, due_ms: None, conversions })
+    }
+
+    /// The number of destinations from which the broker may copy a record again: topics, which can have triggers, and
+    /// queues with a dead-letter route.
+    pub(in crate::shard::queues) fn forwarding_count(
+        &self,
+        queues: &[PartitionId],
+        conversions: Option<&Conversions>,
+    ) -> usize {
+        let converted = conversions.into_iter().flat_map(|all| &all.copies).flat_map(|copy| &copy.queues);
+        let forwards =
+            |id: &&PartitionId| self.queue(**id).is_none_or(|live| live.queue.settings.dead_letter.is_some());
+        queues.iter().chain(converted).filter(forwards).count()
     }
 
     /// Adds a dead letter's history to the converted copies whose queues have a dead-letter route of their own, and
@@ -598,6 +627,6 @@ fn with_history(copy: &Batch, topic: &Arc<str>, history: &RecordMeta) -> Option<
     let keys = if own.keys.is_empty() { own_key() } else { own.keys.clone() };
     let sent = DeadLetterRoute { topic: own.topic.clone().unwrap_or_else(|| topic.clone()), keys };
     let deaths = Some(Arc::new(Deaths { sent, ..history.deaths.as_deref()?.clone() }));
-    RecordMeta { deaths, redrives: history.redrives, ..own }
+    RecordMeta { deaths, redrives: history.redrives, fanout: history.fanout, ..own }
         .attach_to(&batch_of_one(&bare, Origin::of_stored(copy.header())))
 }

@@ -12,13 +12,16 @@ use super::overflow::RoutedBy;
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::DECISION_BYTES_MAX;
 use crate::api::error::Full;
+use crate::api::provenance;
 use crate::api::queue::{Atomic, QueueError, Route, Routed, Settle};
 use crate::api::reply::Reply;
 use crate::auth::quotas::Measure;
 use crate::limits::backpressure::{DELAY_MS_MAX, Refusal};
 use crate::shard::queues::{Outcome, QueueOps};
+use model::fanout;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{Lsn, Now};
+use std::borrow::Cow;
 
 /// Inline commands leave this much of the frame unused, for the key-value pairs that follow. Any declare or binding is
 /// far smaller.
@@ -85,7 +88,7 @@ impl QueueOps<'_> {
             true => self.plan_all(now, ctx, &atomic.routes),
             false => Err(QueueError::Unsupported),
         };
-        let plans = match planned {
+        let mut plans = match planned {
             Ok(Planned::All(plans)) => plans,
             Ok(Planned::Failed(failed)) => {
                 // A route may have failed because its destination was just deleted. Reply only once that deletion is
@@ -96,6 +99,13 @@ impl QueueOps<'_> {
             }
             Err(error) => return (Reply::Committed(Err(error)), Lsn(0)),
         };
+        // A trigger counts its own copies, but only the shard knows how often the bindings multiply each of them.
+        for plan in plans.iter_mut().filter(|plan| plan.queues.len() > 1) {
+            let copy_count = self.forwarding_count(&plan.queues, plan.conversions.as_deref());
+            if let Some(batch) = fanout::multiplied(&plan.batch, copy_count, provenance::kept(plan.batch.header())) {
+                plan.batch = Cow::Owned(batch);
+            }
+        }
         let bytes = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
         if let Some(Err(error)) =
             atomic.routes.first().map(|route| self.has_capacity_for_inline(ctx, route, bytes, quota))
