@@ -6,6 +6,7 @@ import contextlib
 import glob
 import os
 import random
+import shutil
 import signal
 import socket
 import struct
@@ -207,6 +208,14 @@ def small_worker():
         os.kill(process_id, signal.SIGKILL)
         expect("a kill" in failure(lambda: rows(connection, "SELECT 1"))[1], "the client hears of the kill")
         until(lambda: not folders(), WAIT_S, "the spill files go with their session")
+
+        # A sparse file stands for spills that have taken nine tenths of the disk.
+        connection, _ = session_of(broker)
+        fails(connection, SORT.format(400_000), "53100", "1 MiB for spill files")
+        with open(f"{folders()[0]}/spill", "wb") as file:
+            file.truncate(9 * shutil.disk_usage(file.name).free)
+        until(lambda: not folders(), WAIT_S, "a session ends beyond its user's share of the disk")
+        expect("share of the free disk" in failure(lambda: rows(connection, "SELECT 1"))[1], "the client hears why")
 
         # Children end with the worker, and the worker ends with the broker.
         connection, process_id = session_of(broker)

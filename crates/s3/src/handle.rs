@@ -146,6 +146,7 @@ impl Store {
             Some(rate) => (rate > 0).then_some(rate as u32),
             None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
         };
+        // No shares: one request to the bucket carries the records of many users.
         let lanes = RequestLane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
         let prices = options.prices;
         let cluster_name = options.cluster_name.clone();

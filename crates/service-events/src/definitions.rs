@@ -14,6 +14,7 @@ use kernel::api::origin::Origin;
 use kernel::api::queue::{DeadLetter, QueueSettings};
 use kernel::auth::{Access, Action, Principal, Resource};
 use kernel::ledger::queue::{Overflow, Settings};
+use model::shares::SharedLimit;
 use model::{ConnectionId, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -28,9 +29,9 @@ pub const ORIGIN: Origin = Origin::of_head(EVENTS);
 pub const HOPS_MAX: u32 = 16;
 pub const NAME_BYTES_MAX: usize = 128;
 pub const TARGETS_MAX: usize = 5;
-pub const TRIGGERS_PER_TOPIC_MAX: usize = 300;
+pub const TRIGGERS_PER_TOPIC_MAX: SharedLimit = SharedLimit::new(300);
 /// A namespace has at most this many triggers, and as many webhooks.
-pub const PER_NAMESPACE_MAX: usize = 2_000;
+pub const PER_NAMESPACE_MAX: SharedLimit = SharedLimit::new(2_000);
 /// A larger topic takes no new trigger, and pauses its triggers.
 pub const PARTITIONS_MAX: usize = 1_024;
 /// A queue of dead letters drops its oldest letters beyond this size, and counts the drops.

@@ -102,6 +102,7 @@ impl Change<'_> {
 
     fn choose_version(&self, request: &Register) -> Result<u32, RegistryError> {
         let name = &request.subject;
+        // No shares: the writers of one subject decide its schema together.
         if self.space.subjects.get(name).is_some_and(|versions| versions.len() >= VERSIONS_MAX) {
             return Err(self.limit(name, format!("A subject has at most {VERSIONS_MAX} versions, deleted or not.")));
         }

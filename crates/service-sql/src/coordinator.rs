@@ -17,9 +17,11 @@ use kernel::api::coordinator::{
 use kernel::api::live_state::HandoverState;
 use kernel::auth::Access;
 use kernel::limits::capacity::{Bound, Capacity};
+use model::shares::Usage;
 use model::{NamespaceId, Now, TopicId};
 use sql_api::NO_WORKER;
 use sql_api::job::{Definition, Kind, Object, State};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The coordinator's number, as stored.
@@ -89,6 +91,7 @@ impl SqlJobs {
                     .run(store, pairs);
                 if let Some(worker) = workers.by_id.get_mut(&beat.worker) {
                     worker.job_count = beat.jobs_elsewhere.saturating_add(assigned.len() as u32);
+                    worker.owners = assigned.iter().map(|job| job.owner.clone()).collect();
                 }
                 Answer::Assigned(assigned)
             }
@@ -108,12 +111,35 @@ impl SqlJobs {
                 }
             }
         }
+        self.check_circles(key, &fixed.definition)?;
         let pair = key.fix(fixed);
         let bound = Bound { setting: "SQL objects", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
         let bytes = store::memory_bytes(&pair.key, pair.value.as_deref().unwrap_or_default());
         let capacity = capacity.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
         capacity.map_err(|full| Refusal::Full(full.to_string()))?;
         Ok([pair, key.control(&JobControl { id, ..JobControl::default() })])
+    }
+
+    /// Refuses a job whose output leads back to its input. A row carries no count of hops, so such jobs would copy one
+    /// record until the disk is full.
+    fn check_circles(&self, key: &Key, new: &Definition) -> Result<(), Refusal> {
+        let mut readers = BTreeMap::<&String, Vec<_>>::new();
+        for (key, entry) in self.store.within(key.namespace) {
+            for input in &entry.fixed.definition.inputs {
+                readers.entry(input).or_default().push((key, &entry.fixed.definition));
+            }
+        }
+        let mut open = vec![(key, new)];
+        while let Some((key, job)) = open.pop() {
+            for topic in written(key, job).into_iter().flatten() {
+                if new.inputs.contains(&topic) {
+                    let text = format!("the job's output leads back to its input {topic:?}, which forms a circle");
+                    return Err(Refusal::Full(text));
+                }
+                open.extend(readers.remove(&topic).into_iter().flatten());
+            }
+        }
+        Ok(())
     }
 
     fn control(&mut self, key: &Key, id: u64, verb: Verb) -> Result<Vec<KvPair>, Refusal> {
@@ -201,7 +227,16 @@ impl SqlJobs {
                 return waits("no worker reaches the folder of the tables; set tables.url to a bucket");
             }
             (None, Some(lease_holder)) => return waits(&format!("the worker {} is silent", lease_holder.worker)),
-            (None, None) if serving().any(|(_, it)| it.reaches(fixed) && it.job_count < it.jobs_max) => State::Waiting,
+            (None, None) if serving().any(|(_, it)| it.reaches(fixed) && it.job_count < it.jobs_max) => {
+                let is_within_share = serving().any(|(id, it)| {
+                    let usage = Usage { total: it.job_count.into(), ..Usage::count(&it.owners, &owner.name) };
+                    it.reaches(fixed) && it.admits(id, usage)
+                });
+                if !is_within_share {
+                    return waits("the owner's other jobs fill its share of every worker; raise sql.jobs_max");
+                }
+                State::Waiting
+            }
             (None, None) => return waits("every worker has reached its limit of jobs or of memory"),
         };
         (state, control.reason.clone())

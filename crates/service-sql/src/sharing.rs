@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - A job stays with a live worker that runs the job. A free job goes to the fitting worker with the fewest jobs.
+//! - A worker for all users takes a free job only within the share of the job's owner.
 //! - Only a job's holder can report on the job, so a repeated heartbeat changes nothing more.
 //! - A heartbeat writes a key-value pair only when a job ends, restarts or moves.
 
@@ -14,6 +15,7 @@ use crate::workers::Workers;
 use kernel::api::coordinator::{KvPair, LogCapacity};
 use kernel::auth::Access;
 use model::backoff::Backoff;
+use model::shares::Usage;
 use sql_api::job::{End, Status};
 use std::collections::BTreeMap;
 
@@ -39,8 +41,8 @@ struct Draft<'a> {
     is_reported: bool,
 }
 
-/// The number of jobs that each worker holds in this home shard.
-type Loads = BTreeMap<WorkerId, u32>;
+/// For each worker, the owner of each job that the worker holds in this home shard.
+type Loads = BTreeMap<WorkerId, Vec<String>>;
 
 impl AssignmentRound<'_> {
     /// Returns the worker's jobs, and adds the key-value pairs of the jobs that have changed.
@@ -138,10 +140,10 @@ impl AssignmentRound<'_> {
         for Draft { key, entry, control, is_reported } in drafts.iter_mut() {
             let Some(lease_holder) = &control.lease_holder else { continue };
             let load = loads.entry(lease_holder.worker.clone()).or_default();
-            let has_capacity = *is_reported || load.saturating_add(here.jobs_elsewhere) < here.jobs_max;
+            let has_capacity = *is_reported || (load.len() as u32).saturating_add(here.jobs_elsewhere) < here.jobs_max;
             let fits = lease_holder.worker != self.beat.worker || (has_capacity && here.reaches(&entry.fixed));
             if fits && self.may_run(key, entry, control) {
-                *load += 1;
+                load.push(entry.fixed.owner.name.clone());
             } else {
                 (control.lease_holder, entry.run.since) = (None, None);
             }
@@ -152,7 +154,7 @@ impl AssignmentRound<'_> {
             if draft.control.lease_holder.as_ref().is_none_or(is_lost)
                 && let Some(lease_holder) = self.choose(draft, &loads)
             {
-                *loads.entry(lease_holder.worker.clone()).or_default() += 1;
+                loads.entry(lease_holder.worker.clone()).or_default().push(draft.entry.fixed.owner.name.clone());
                 if let Some(lost) = draft.control.lease_holder.replace(lease_holder) {
                     restart(
                         &mut draft.control,
@@ -167,10 +169,11 @@ impl AssignmentRound<'_> {
     fn choose(&self, draft: &Draft, loads: &Loads) -> Option<LeaseHolder> {
         let fixed = &draft.entry.fixed;
         let ranked = self.workers.serving(self.now_us, fixed).filter_map(|(id, worker)| {
-            let load = loads.get(id).copied().unwrap_or(0).saturating_add(worker.jobs_elsewhere);
+            let mut usage = Usage::count(loads.get(id).into_iter().flatten(), &fixed.owner.name);
+            usage.total += u64::from(worker.jobs_elsewhere);
             let is_here = *id == self.beat.worker;
-            let rank = (!(is_here && draft.is_reported), load, !is_here);
-            (load < worker.jobs_max && worker.reaches(fixed)).then_some((rank, id, worker.instance))
+            let rank = (!(is_here && draft.is_reported), usage.total, !is_here);
+            (worker.admits(id, usage) && worker.reaches(fixed)).then_some((rank, id, worker.instance))
         });
         ranked.min().map(|(_, id, instance)| LeaseHolder { worker: id.clone(), instance })
     }

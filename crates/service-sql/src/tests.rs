@@ -163,6 +163,35 @@ fn busy_home_shard() -> (HomeShard, Worker, Worker) {
 }
 
 #[test]
+fn one_user_cannot_take_all_jobs_of_a_worker() {
+    let mut home_shard = HomeShard::new();
+    let mut a = worker("a");
+    (10..74).for_each(|number| home_shard.sinks(&[&number.to_string()]));
+    home_shard.pass(2, &mut [&mut a]);
+    assert_eq!(a.jobs.len(), 51);
+    assert!(home_shard.job("73").reason.unwrap().contains("its share"));
+    home_shard.create("late", fixed(Kind::Sink, "late", "bob"));
+    home_shard.pass(1, &mut [&mut a]);
+    assert!(a.jobs.contains_key("late"));
+}
+
+#[test]
+fn a_job_that_closes_a_circle_is_refused() {
+    let mut home_shard = HomeShard::new();
+    home_shard.sinks(&["p"]);
+    let mut create = |name: &str, input: &str, output| {
+        let mut job = fixed(Kind::Sink, output, "ann");
+        job.definition.inputs = vec![input.to_owned()];
+        format!("{:?}", home_shard.create(name, job))
+    };
+    assert_eq!(create("q", "p", "q"), "Done");
+    for input in ["p", "q", "q.errors", "r.errors"] {
+        assert!(create("r", input, "in").contains("forms a circle"), "{input}");
+    }
+    assert_eq!(create("r", "in", "q"), "Done");
+}
+
+#[test]
 fn jobs_stay_through_a_restart_and_a_pause_of_the_broker_and_nothing_is_written() {
     let (mut home_shard, mut a, mut b) = busy_home_shard();
     let before = (home_shard.objects(), home_shard.pair_count);
@@ -410,7 +439,10 @@ proptest! {
             prop_assert!(running.insert(name) && model[name] == (*id, None));
         }
         for (name, _) in model.iter().filter(|(name, (_, halt))| halt.is_none() && !running.contains(name)) {
-            let could_run = |at: usize| is_up[at] && workers[at].jobs.len() < 3 && (at < 2 || user_of(name) == "bob");
+            // The last place of a shared worker is kept for a user who has no job there.
+            let has_job = |at: usize| workers[at].jobs.keys().any(|job| user_of(job) == user_of(name));
+            let has_capacity = |at: usize| workers[at].jobs.len() < if at < 2 && has_job(at) { 2 } else { 3 };
+            let could_run = |at: usize| is_up[at] && has_capacity(at) && (at < 2 || user_of(name) == "bob");
             prop_assert!(!(0..3).any(could_run), "{} waits", name);
         }
     }

@@ -7,6 +7,7 @@
 //! heard several times during its silence.
 
 use crate::message::{Beat, Fixed, Refusal, WorkerId};
+use model::shares::{SharedLimit, Usage};
 use sql_api::job::{HEARTBEAT_MS, Kind};
 use std::collections::BTreeMap;
 
@@ -29,6 +30,8 @@ pub(crate) struct Worker {
     pub jobs_elsewhere: u32,
     /// The jobs in all home shards, after the latest heartbeat.
     pub job_count: u32,
+    /// The owner of each job in this home shard, after the latest heartbeat.
+    pub owners: Vec<String>,
     pub keeps_tables: bool,
     /// The latest heartbeats, newest first.
     beats_us: [Option<u64>; WITNESS_BEATS],
@@ -54,6 +57,14 @@ impl Worker {
 
     pub fn is_alive(&self, now_us: u64) -> bool {
         self.silent_us(now_us) <= SILENCE_US_MAX
+    }
+
+    /// Whether the worker takes one more job of a user. A user's own worker has nobody to share with.
+    pub fn admits(&self, id: &WorkerId, usage: Usage) -> bool {
+        match id.user {
+            Some(_) => usage.total < self.jobs_max.into(),
+            None => SharedLimit::new(self.jobs_max.into()).admits(usage),
+        }
     }
 
     pub fn reaches(&self, fixed: &Fixed) -> bool {
@@ -84,7 +95,16 @@ impl Workers {
         beats_us.rotate_right(1);
         beats_us[0] = Some(now_us);
         let Beat { instance, jobs_max, jobs_elsewhere, keeps_tables, .. } = *beat;
-        let worker = Worker { instance, jobs_max, jobs_elsewhere, job_count: 0, keeps_tables, beats_us, replaced };
+        let worker = Worker {
+            instance,
+            jobs_max,
+            jobs_elsewhere,
+            job_count: 0,
+            owners: Vec::new(),
+            keeps_tables,
+            beats_us,
+            replaced,
+        };
         self.by_id.insert(beat.worker.clone(), worker);
         Ok(())
     }

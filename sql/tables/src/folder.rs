@@ -184,12 +184,20 @@ fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// The free space of the directory's disk, without the part that belongs to messages.
+///
+/// # Errors
+/// The directory is missing or closed.
+pub fn usable_bytes(directory: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(directory)?;
+    let spared_bytes = SPARED_BYTES_MAX.min(disk.f_blocks * disk.f_frsize / 10);
+    Ok((disk.f_bavail * disk.f_frsize).saturating_sub(spared_bytes))
+}
+
 fn put_file(path: &Path, bytes: &[u8], mode: &PutMode) -> io::Result<bool> {
     let directory = path.parent().ok_or(ErrorKind::InvalidInput)?;
     make_directory(directory)?;
-    let disk = rustix::fs::statvfs(directory)?;
-    let spared_bytes = SPARED_BYTES_MAX.min(disk.f_blocks * disk.f_frsize / 10);
-    if disk.f_bavail * disk.f_frsize < spared_bytes + bytes.len() as u64 {
+    if usable_bytes(directory)? < bytes.len() as u64 {
         return Err(io::Error::new(
             ErrorKind::StorageFull,
             "the disk is nearly full, and its rest belongs to messages",

@@ -352,6 +352,7 @@ impl Registry {
             .get(namespace)
             .filter(|_| namespace != system::NAMESPACE)
             .ok_or("there is no such namespace")?;
+        // No shares: the limit belongs to one user.
         if self.access.rule_set(namespace, &rule.user).is_some_and(|set| set.count() >= RULES_PER_USER_MAX) {
             return Err(format!("the limit of {RULES_PER_USER_MAX} rules for one user is reached"));
         }

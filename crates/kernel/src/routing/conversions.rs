@@ -10,6 +10,7 @@
 
 use crate::api::queue::VOLATILE_FROM;
 use crate::routing::{BindError, Binding, Destination, Router};
+use model::shares::{SharedLimit, Usage};
 use model::{NamespaceId, PartitionId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 pub const CONVERSION_IDS: Range<u64> = 1 << 62..VOLATILE_FROM;
 
 /// Maximum converting bindings in a namespace, so that one answer lists them all. Further bindings are rejected.
-const CONVERSIONS_MAX: usize = 1_024;
+const CONVERSIONS_MAX: SharedLimit = SharedLimit::new(1_024);
 
 impl Binding {
     /// The id of a converting binding in routes. Older bindings have lower ids.
@@ -47,9 +48,11 @@ impl Router {
         self.conversions.values().filter(move |binding| self.topics.get(&binding.source).is_some_and(is_inside))
     }
 
-    pub(super) fn check_conversion_count(&self, namespace: NamespaceId) -> Result<(), BindError> {
-        let has_capacity = self.conversions_in(namespace).count() < CONVERSIONS_MAX;
-        if has_capacity { Ok(()) } else { Err(BindError::TooMany { max: CONVERSIONS_MAX }) }
+    /// Checks that a new converting binding stays within its user's share of the namespace's limit.
+    pub(super) fn check_conversion_count(&self, binding: &Binding) -> Result<(), BindError> {
+        let (namespace, _) = self.topics.get(&binding.source).ok_or(BindError::NoSource)?.name;
+        let usage = Usage::count(self.conversions_in(namespace).map(|other| &other.user), &binding.user);
+        if CONVERSIONS_MAX.admits(usage) { Ok(()) } else { Err(BindError::TooMany { max: usage.own as usize }) }
     }
 
     /// The further version keeps `patch.rs` from taking the change for a change of the destination's own bindings.

@@ -431,9 +431,6 @@ impl Router {
         if binding_table.find(destination, key, arguments).is_some() {
             return Ok(true);
         }
-        if arguments.converter.is_some() {
-            self.check_conversion_count(binding_table.name.0)?;
-        }
         let alike = binding_table.alike(destination, key).len();
         for (count, max) in
             [(self.bindings, BINDINGS_MAX), (alike, ALIKE_MAX), (binding_table.hash_len(), hash::BINDINGS_MAX)]
@@ -445,8 +442,11 @@ impl Router {
         Ok(false)
     }
 
-    /// Checks that a new binding stays within its user's share of a topic's routing cost.
+    /// Checks that a new binding stays within its user's share of the conversions, and of a topic's routing cost.
     pub fn check_cost(&self, binding: &Binding) -> Result<(), BindError> {
+        if binding.arguments.converter.is_some() {
+            self.check_conversion_count(binding)?;
+        }
         let patterns = self.topics.get(&binding.source).filter(|binding_table| binding_table.kind == Kind::Pattern);
         match patterns.is_none_or(|binding_table| binding_table.shapes.admits(binding)) {
             true => Ok(()),

@@ -587,3 +587,21 @@ fn each_user_has_a_bounded_number_of_pattern_shapes() {
     router.remove_destination(Destination::Queue(PartitionId(7)));
     assert_eq!(router.check_cost(&binding(None, "*.a.*")), Ok(()));
 }
+
+#[test]
+fn one_user_cannot_take_all_converting_bindings_of_a_namespace() {
+    let binding = |user: &str, number| Binding {
+        source: topic(0),
+        destination: Destination::Queue(PartitionId(number)),
+        key: b"k"[..].into(),
+        arguments: Arguments { converter: Some(1), ..Arguments::default() },
+        user: Some(user.into()),
+        number,
+    };
+    let (mut router, _) = bombs(1);
+    for number in 1..=819 {
+        router.bind(Arc::new(binding("eve", number)));
+    }
+    assert_eq!(router.check_cost(&binding("eve", 820)), Err(BindError::TooMany { max: 819 }));
+    assert_eq!(router.check_cost(&binding("ann", 820)), Ok(()));
+}

@@ -150,6 +150,7 @@ impl Jobs {
             if let Some(other) = known.iter().find(|other| other.subject == row.subject) {
                 return Answer::Taken { id: other.id };
             }
+            // No shares: a row hides its owner from the kernel, so administration checks the share first.
             if known.iter().filter(|other| !other.subject.is_empty()).count() >= RUNNING_MAX {
                 return Answer::TooMany;
             }

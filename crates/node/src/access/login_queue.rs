@@ -39,6 +39,7 @@ impl Default for LoginQueue {
             // The connection limits bound the equal logins.
             by_login: Lanes { width: 1, length_max: usize::MAX, lanes: Mutex::default() },
             by_address: Lanes { width: CONCURRENT_CHECKS_MAX, length_max: PER_ADDRESS_MAX, lanes: Mutex::default() },
+            // No shares: a login has no user yet. `by_address` keeps one address from taking these permits.
             waiting: Semaphore::new(WAITING_MAX),
             threads: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
         }
@@ -84,6 +85,7 @@ impl<K: Copy + Eq + Hash> Lanes<K> {
 
     fn join(&self, key: K) -> Result<Arc<Semaphore>, Overloaded> {
         let mut lanes = self.lanes.lock();
+        // No shares: the queue belongs to one address or to one login.
         let (length, permits) = lanes.entry(key).or_insert_with(|| (0, Arc::new(Semaphore::new(self.width))));
         if *length >= self.length_max {
             return Err(Overloaded);

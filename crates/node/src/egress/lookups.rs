@@ -39,6 +39,7 @@ impl Lookups {
         if let Some(lookup) = running.get(origin) {
             return Ok(lookup.clone());
         }
+        // No shares: one lookup serves the webhooks of all users. SECURITY.md lists this limit.
         if running.len() >= LOOKUPS_MAX {
             return Err(EgressError::Network("too many names wait for the resolver".to_owned()));
         }

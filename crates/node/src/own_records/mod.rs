@@ -38,6 +38,7 @@ const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 /// Starts both writers. Call this once the node reaches shard 0, and before the first client.
 pub fn start(node: &Arc<Node>, settings: &Settings, node_id: u32) {
     let audit = OwnTopic::new(system::AUDIT, settings.audit_bytes_max, 400 * DAY_MS);
+    crate::process::logging::audit::WAITING.set_log_size(settings.audit_bytes_max);
     let trace = OwnTopic::new(system::TRACE, settings.trace_bytes_max, DAY_MS);
     node.own_records.config.get_or_init(|| Config { node_id, audit, trace });
     node.own_records.is_tracing.store(settings.trace, Ordering::Relaxed);

@@ -73,6 +73,7 @@ struct Wire {
 
 impl PeerRequests {
     pub fn new(metrics: Arc<Metrics>) -> PeerRequests {
+        // No shares: the operations that ask other nodes hold a turn, and turns have shares.
         let [waiting, answering] = [WAITING_MAX, ANSWERING_MAX].map(|count| Arc::new(Semaphore::new(count)));
         PeerRequests {
             answerer: Default::default(),

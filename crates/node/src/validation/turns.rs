@@ -27,6 +27,7 @@ impl DeferralTurns {
         DeferralTurns {
             arrivals: Default::default(),
             arrived: Default::default(),
+            // No shares: a deferral first takes a permit of its own user, who has half as many.
             all: Semaphore::new(count),
             share_count: count / 2,
             shares: Default::default(),
@@ -48,6 +49,7 @@ impl DeferralTurns {
         let mut shares = self.shares.lock();
         let party = (namespace, user);
         shares.get(&party).and_then(Weak::upgrade).unwrap_or_else(|| {
+            // No shares: these permits belong to one user.
             let share = Arc::new(Semaphore::new(self.share_count));
             shares.retain(|_, share| share.strong_count() > 0);
             shares.insert(party, Arc::downgrade(&share));

@@ -56,6 +56,7 @@ pub struct ConsoleLogin {
 /// The text is invalid. The message completes a sentence that starts with the setting's name, and repeats no URL.
 pub fn read_clusters(text: &str) -> std::result::Result<Vec<ClusterLink>, String> {
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    // No shares: only administrators add clusters.
     if entries.clone().count() > CLUSTERS_MAX {
         return Err(format!("lists more than {CLUSTERS_MAX} clusters"));
     }

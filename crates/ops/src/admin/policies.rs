@@ -166,6 +166,7 @@ pub async fn resume(host: &Arc<dyn Host>) -> Vec<(Arc<str>, AdminError)> {
 fn insert_bounded(settings: &mut Settings, prefixes: &[String], key: &str, value: &str) -> Result<Saved> {
     let created = settings.insert(key.into(), value.into()).is_none();
     let policies = settings.keys().filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)));
+    // No shares: a policy has no owner, and every policymaker can delete it.
     match policies.count() > POLICIES_MAX {
         true => Err(AdminError::invalid(format!("a namespace has at most {POLICIES_MAX} policies"))),
         false => Ok(Saved { created }),

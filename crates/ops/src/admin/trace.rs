@@ -278,6 +278,7 @@ impl Admin {
                 settings.remove(&target.setting());
             }
             settings.extend(until_ms.map(|until_ms| (target.setting(), until_ms.to_string().into())));
+            // No shares: a trace has no owner, ends within an hour, and an administrator can stop it.
             if Target::all(settings).count() > RUNNING_MAX {
                 return Err(AdminError::conflict(format!("a namespace runs at most {RUNNING_MAX} traces")));
             }

@@ -91,6 +91,7 @@ pub fn share(
         sessions,
         memory: RequestMemory::new(limits.request_bytes_max, node.metrics.clone()),
         info,
+        // No shares: a socket without a permit only closes sooner.
         lingering: Semaphore::new(linger::SOCKETS_MAX),
         stop: watch::Sender::new(false),
     });

@@ -17,6 +17,7 @@ use kernel::api::coordinator::{Decision, InlineCommand, KvPair, PaidBy};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Topic;
 use kernel::{Command, Ctx};
+use model::shares::Usage;
 use model::{NamespaceId, Now, RequestId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -271,10 +272,11 @@ impl Events {
         match self.store.entries.get(id) {
             Some(_) if !may_change => Err(EventsError::Conflict(format!("the {id} exists already"))),
             Some(entry) => check_right(call, id, Action::AlterSettings).map(|()| Some(entry.definition.clone())),
-            None if self.store.starting_at(id.namespace, id.kind, "").count() >= PER_NAMESPACE_MAX => {
-                Err(too_many(call, id, format!("a namespace has at most {PER_NAMESPACE_MAX} {}s", id.kind)))
+            None => {
+                let usage = usage_of(call, self.store.starting_at(id.namespace, id.kind, "").map(|(_, entry)| entry));
+                let checked = PER_NAMESPACE_MAX.check(usage, format_args!("{}s of a namespace", id.kind));
+                checked.map(|()| None).map_err(|bound| too_many(call, id, bound))
             }
-            None => Ok(None),
         }
     }
 
@@ -288,9 +290,9 @@ impl Events {
         if topic.partitions.len() > PARTITIONS_MAX {
             return Err(too_many(call, object, format!("a trigger's topic has at most {PARTITIONS_MAX} partitions")));
         }
-        if self.store.buses.get(&topic.id).is_some_and(|bus| bus.triggers.len() >= TRIGGERS_PER_TOPIC_MAX) {
-            return Err(too_many(call, object, format!("a topic has at most {TRIGGERS_PER_TOPIC_MAX} triggers")));
-        }
+        let triggers = self.store.buses.get(&topic.id).into_iter().flat_map(|bus| &bus.triggers);
+        let usage = usage_of(call, triggers.filter_map(|id| self.store.entries.get(id)));
+        TRIGGERS_PER_TOPIC_MAX.check(usage, "triggers of a topic").map_err(|bound| too_many(call, object, bound))?;
         let starts = (0..topic.partitions.len()).map(|index| (ends.get(index).copied().unwrap_or(0), 0)).collect();
         Ok(Run { topic: topic.id.0, number: self.next_revision(call.now), starts, replay_ends: Vec::new() })
     }
@@ -315,6 +317,11 @@ impl Events {
         }
         Ok(())
     }
+}
+
+/// Counts the definitions, and those among them that the caller owns.
+fn usage_of<'a>(call: &Call, entries: impl Iterator<Item = &'a Entry>) -> Usage {
+    Usage::count(entries.map(|entry| &entry.definition.owner.user), &Owner::of(&call.ctx).user)
 }
 
 fn too_many(call: &Call, object: impl std::fmt::Display, bound: String) -> EventsError {

@@ -10,6 +10,7 @@
 
 use contract::tasks::{OWN_WATCH_MIN, Shared, Task, TaskId};
 use model::NamespaceId;
+use model::shares::{SharedLimit, Usage};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
@@ -18,9 +19,8 @@ pub(super) const GRANTED: u64 = OWN_WATCH_MIN + 1;
 /// The wake for an idle task whose triggers have changed, or whose consumer has got records.
 pub(super) const NEW_WORK: u64 = OWN_WATCH_MIN + 2;
 /// The number of read permits. Further partitions wait.
-const READERS_MAX: usize = 32;
 /// One namespace cannot take all permits, so its costly triggers cannot stop the triggers of other namespaces.
-const NAMESPACE_READERS_MAX: usize = READERS_MAX * 3 / 4;
+const READERS_MAX: SharedLimit = SharedLimit::new(32);
 
 #[derive(Default)]
 pub(super) struct Scheduler(Shared<WaitQueues>);
@@ -64,13 +64,12 @@ impl Scheduler {
     /// The caller wakes the returned task with [`GRANTED`].
     pub fn grant_read_permit(&self) -> Option<TaskId> {
         let WaitQueues { readers, waiting_readers, last_reading, .. } = &mut *self.0.lock();
-        if readers.len() >= READERS_MAX {
+        if !READERS_MAX.admits(Usage { total: readers.len() as u64, own: 0 }) {
             return None;
         }
         let later = waiting_readers.range((Bound::Excluded(*last_reading), Bound::Unbounded));
         let mut waiting = later.chain(waiting_readers.range(..=*last_reading)).map(|(namespace, _)| *namespace);
-        let held_count = |namespace: &NamespaceId| readers.values().filter(|other| *other == namespace).count();
-        *last_reading = waiting.find(|namespace| held_count(namespace) < NAMESPACE_READERS_MAX)?;
+        *last_reading = waiting.find(|namespace| READERS_MAX.admits(Usage::count(readers.values(), namespace)))?;
         let queue = waiting_readers.get_mut(last_reading)?;
         let task = queue.pop_front()?;
         if queue.is_empty() {
@@ -94,9 +93,9 @@ mod tests {
         };
         let granted = || Vec::from_iter(std::iter::from_fn(|| scheduler.grant_read_permit()).map(|task| task.0));
         wait(1);
-        assert_eq!(granted(), Vec::from_iter(100..124));
+        assert_eq!(granted(), Vec::from_iter(100..125));
         wait(2);
         wait(3);
-        assert_eq!(granted(), [200, 300, 201, 301, 202, 302, 203, 303]);
+        assert_eq!(granted(), [200, 300, 201, 301, 202, 302]);
     }
 }

@@ -2,7 +2,7 @@
 //! The rights, the bounds and the end of triggers and webhooks.
 
 use super::world::{World, bodies, to_queue, to_topic, trigger};
-use crate::definitions::{Cause, Destination, Kind, Sealed, TRIGGERS_PER_TOPIC_MAX, Target, Webhook};
+use crate::definitions::{Cause, Destination, Kind, Sealed, Target, Webhook};
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, Follow, ListTriggers, Purge};
 use crate::requests::{PutWebhook, Resume, Rotate};
 use kernel::Command;
@@ -120,9 +120,23 @@ fn a_refused_trigger_names_its_violation_and_leaves_no_queue() {
     }
     assert!(!world.has_queue("trigger.t.dead") && !world.has_queue("trigger.taken.dead"));
     world.routers.clear();
-    (0..TRIGGERS_PER_TOPIC_MAX).for_each(|it| world.put(trigger(&it.to_string(), "last", "{}", [to_queue("out")])));
-    let text = refusal(world.try_put(trigger("t", "last", "{}", [to_queue("out")])));
-    assert_eq!(text, "a topic has at most 300 triggers");
+    (0..240).for_each(|it| world.put(trigger(&it.to_string(), "last", "{}", [to_queue("out")])));
+    let put = |world: &mut World| world.try_put(trigger("t", "last", "{}", [to_queue("out")]));
+    assert_eq!(refusal(put(&mut world)), "the user holds 240 of the 300 triggers of a topic, which is its share");
+    world.set_user("ann", Some([".*"; 3]));
+    world.as_user("ann", put).unwrap();
+}
+
+#[test]
+fn one_user_cannot_take_all_webhooks_of_a_namespace() {
+    let mut world = world();
+    world.routers.clear();
+    let put =
+        |world: &mut World, name: &str| world.request(&put_webhook(Webhook::new(name, "https://a.example"), None));
+    let text = (0..2_000).find_map(|it| put(&mut world, &it.to_string()).err()).unwrap().to_string();
+    assert_eq!(text, "the user holds 1600 of the 2000 webhooks of a namespace, which is its share");
+    world.set_user("ann", Some([".*"; 3]));
+    world.as_user("ann", |world| put(world, "w")).unwrap();
 }
 
 #[test]

@@ -21,6 +21,7 @@ use kernel::api::live_state::HandoverState;
 use kernel::auth::{Action, Resource};
 use kernel::limits::capacity::{Bound, Capacity};
 use model::Now;
+use model::shares::{SharedLimit, Usage};
 use store::{Entry, Key};
 
 pub(crate) use store::Links;
@@ -142,14 +143,12 @@ impl Links {
         self.create(turn, new_link(turn.now, id, definition), TWINS_MAX)
     }
 
-    /// A user may take eight tenths of the places that the other users leave, as with memory
-    /// (`kernel::limits::capacity`).
     fn check_share(&self, turn: &RequestContext<'_>) -> Result<(), Refusal> {
-        let links = || self.within(turn.ctx.namespace).map(|(_, entry)| &entry.link);
-        let own_count = links().filter(|link| link.definition.local_user.as_deref() == Some(turn.user())).count();
-        let share_count = (TWINS_MAX.saturating_sub(links().count() - own_count) * 8).div_ceil(10);
-        if own_count >= share_count.max(1) {
-            return Err(Refusal::Full(format!("the user has {own_count} links; delete one, or use another user")));
+        let users = self.within(turn.ctx.namespace).map(|(_, entry)| entry.link.definition.local_user.as_deref());
+        let usage = Usage::count(users, Some(turn.user()));
+        // A user without links is refused only by a full namespace, which `create` reports.
+        if usage.own > 0 && !SharedLimit::new(TWINS_MAX as u64).admits(usage) {
+            return Err(Refusal::Full(format!("the user has {} links; delete one, or use another user", usage.own)));
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ mod places;
 mod profiles;
 mod prose;
 mod reasons;
+mod shares;
 mod source;
 mod spdx;
 mod text;
@@ -43,6 +44,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("clippy fences", |_, texts| Ok(fence::clippy_files(texts))),
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("a reason for each lifted right", |_, texts| Ok(unchecked::check(texts))),
+    ("shares of each common limit", |_, texts| Ok(shares::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
     ("retired words", |_, texts| Ok(vocabulary::retired_words(texts))),
     ("terms in the glossary", |_, texts| Ok(vocabulary::glossary(texts))),

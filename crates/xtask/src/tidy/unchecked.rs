@@ -30,7 +30,7 @@ pub fn check(texts: &[Text]) -> Findings {
     findings
 }
 
-fn is_production(path: &str) -> bool {
+pub fn is_production(path: &str) -> bool {
     let is_source = path.starts_with("crates/") && path.contains("/src/") && path.ends_with(".rs");
     is_source && !path.contains("/test") && !TEST_CRATES.iter().any(|place| path.starts_with(place))
 }

@@ -182,7 +182,8 @@ async fn run(
                     None => crashed("The process of the job ended without a reason.".to_owned()),
                 });
             }
-            Event::News(News::Busy { .. } | News::Idle | News::Quit(_)) | Event::Signal(Signal::Cancel) => {}
+            Event::News(News::Busy { .. } | News::Idle | News::Quit(_))
+            | Event::Signal(Signal::Cancel | Signal::OverDiskShare) => {}
         }
     };
     child.end(Duration::ZERO).await;

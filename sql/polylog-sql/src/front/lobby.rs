@@ -4,7 +4,7 @@
 //! Owns: their bound. Must not know: protocols.
 //! Invariant: a flood from one address evicts only that address's connections.
 
-use std::collections::BTreeMap;
+use model::shares::largest_owner;
 use std::net::IpAddr;
 use tokio::sync::oneshot;
 
@@ -21,15 +21,11 @@ impl Lobby {
     /// The ticket completes at an eviction. Dropping the ticket leaves the lobby.
     pub fn enter(&mut self, address: IpAddr) -> oneshot::Receiver<()> {
         self.waiting.retain(|(_, evict)| !evict.is_closed());
-        if self.waiting.len() >= WAITING_MAX {
-            let mut counts = BTreeMap::<IpAddr, usize>::new();
-            for (address, _) in &self.waiting {
-                *counts.entry(*address).or_default() += 1;
-            }
-            let most = counts.values().max();
-            if let Some(oldest) = self.waiting.iter().position(|(address, _)| counts.get(address) == most) {
-                self.waiting.remove(oldest);
-            }
+        if self.waiting.len() >= WAITING_MAX
+            && let Some((largest, _)) = largest_owner(self.waiting.iter().map(|(address, _)| (*address, 1)))
+            && let Some(oldest) = self.waiting.iter().position(|(address, _)| *address == largest)
+        {
+            self.waiting.remove(oldest);
         }
         let (evict, entry) = oneshot::channel();
         self.waiting.push((address, evict));

@@ -82,6 +82,7 @@ impl Listener {
         let (address, socket) =
             bound.map_err(|error| format!("cannot listen for PostgreSQL clients on {}: {error}", postgres.bind))?;
         tracing::info!("PostgreSQL clients connect to {address}");
+        // No shares: a login has no user yet. The lobby evicts the waiting logins of the largest address.
         Ok(Listener { socket, postgres: postgres.clone(), requests: Arc::new(Semaphore::new(REQUESTS_MAX)) })
     }
 

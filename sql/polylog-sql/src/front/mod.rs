@@ -108,6 +108,7 @@ async fn serve(worker: Arc<Worker>, input_ended: Option<oneshot::Receiver<()>>) 
     tokio::select! {
         outcome = jobs::beat(worker.clone()) => outcome,
         never = worker.places.hold_memory_budget() => match never {},
+        never = worker.places.hold_disk_shares(&worker.launch.scratch) => match never {},
         () = input_ended => Ok(()),
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),

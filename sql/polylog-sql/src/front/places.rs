@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The places of a worker's children: admission, each user's share of the sessions, and the memory budget.
+//! A worker's children: admission, each user's share of the sessions and of the disk, and the memory budget.
 //!
 //! Owns: the table of children. Must not know: protocols, SQL.
 //! Invariant: a child's process lives only while its [`ChildPermit`] lives.
 
 use crate::link::size;
+use model::shares::{Share, SharedLimit, Usage, largest_owner};
 use sql_api::query::Failure;
 use sql_api::worker::Limits;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
@@ -46,6 +48,8 @@ pub enum Signal {
     Cancel,
     /// The child must end, because the worker is over its memory budget.
     OverBudget,
+    /// The session must end, because its user's spill files exceed that user's share of the disk.
+    OverDiskShare,
 }
 
 /// The right to run one child. Dropping the place frees it.
@@ -110,6 +114,38 @@ impl ChildPermits {
         }
     }
 
+    /// Ends a user's largest session while its spill files in `scratch` exceed its share of the disk. The engine
+    /// limits only the files of one session, and knows nothing of the broker, which may need the same disk.
+    pub async fn hold_disk_shares(self: &Arc<Self>, scratch: &Path) -> Infallible {
+        loop {
+            tokio::time::sleep(MEASURE_EVERY).await;
+            let permits = self.clone();
+            let scratch = scratch.to_owned();
+            let measured = tokio::task::spawn_blocking(move || permits.session_over_disk_share(&scratch)).await;
+            if let Ok(Some(number)) = measured
+                && let Some(entry) = self.table().entries.get(&number)
+            {
+                entry.signal(Signal::OverDiskShare);
+            }
+        }
+    }
+
+    fn session_over_disk_share(&self, scratch: &Path) -> Option<u32> {
+        let users: Vec<(u32, String)> =
+            self.table().entries.iter().filter_map(|(number, it)| Some((*number, it.session_user.clone()?))).collect();
+        let measure =
+            |(number, user): (u32, String)| (folder_bytes(&scratch.join(number.to_string()), 2), number, user);
+        let sessions: Vec<_> = users.into_iter().map(measure).collect();
+        let (largest, own) = largest_owner(sessions.iter().map(|(bytes, _, user)| (user, *bytes)))?;
+        let total: u64 = sessions.iter().map(|(bytes, ..)| bytes).sum();
+        // Nobody can spill into a folder that is gone.
+        let limit = SharedLimit::new(total + tables::usable_bytes(scratch).ok()?);
+        if limit.fits(Share::USER, Usage { total, own }, 0) {
+            return None;
+        }
+        sessions.iter().filter(|(_, _, user)| user == largest).max().map(|(_, number, _)| *number)
+    }
+
     fn check_session(&self, user: &str) -> Result<(), Failure> {
         if !self.has_memory() {
             let budget = size(self.limits.memory_bytes_max);
@@ -117,16 +153,16 @@ impl ChildPermits {
             return Err(Failure::new("53200", message));
         }
         let table = self.table();
-        let users = || table.entries.values().filter_map(|entry| entry.session_user.as_deref());
-        let all = self.limits.sessions_max as usize;
-        let held = users().filter(|other| *other == user).count();
-        let message = match all.checked_sub(users().count() + 1) {
-            None => format!("The SQL worker runs its limit of {all} sessions. Try again later."),
-            // One user thus gets three quarters of the sessions, and the next user three quarters of the rest.
-            Some(left) if held > 3 * left => {
-                format!("This user holds {held} of the SQL worker's {all} sessions, which is its share. Close one.")
+        let usage = Usage::count(table.entries.values().filter_map(|entry| entry.session_user.as_deref()), user);
+        let all = u64::from(self.limits.sessions_max);
+        let message = match usage {
+            _ if SharedLimit::new(all).admits(usage) => return Ok(()),
+            Usage { total, .. } if total >= all => {
+                format!("The SQL worker runs its limit of {all} sessions. Try again later.")
             }
-            Some(_) => return Ok(()),
+            Usage { own, .. } => {
+                format!("This user holds {own} of the SQL worker's {all} sessions, which is its share. Close one.")
+            }
         };
         Err(Failure::new("53300", message))
     }
@@ -175,6 +211,16 @@ impl Drop for ChildPermit {
         self.places.table().entries.remove(&self.number);
         self.places.freed.notify_waiters();
     }
+}
+
+/// The size of the files in `folder`, and in `depth` levels of folders below. A file that vanishes meanwhile is empty.
+fn folder_bytes(folder: &Path, depth: u8) -> u64 {
+    let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(about) if about.is_file() => about.len(),
+        Ok(about) if about.is_dir() && depth > 0 => folder_bytes(&entry.path(), depth - 1),
+        _ => 0,
+    };
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(bytes).sum()
 }
 
 /// The resident pages without those of files, which all children share.

@@ -117,6 +117,10 @@ async fn watch(child: &mut Child, limits: &Limits) -> Ending {
             (Some(Event::Exited), _) => return Ending::Exited,
             (Some(Event::News(News::Quit(failure))), _) => return Ending::Killed(failure),
             (Some(Event::Signal(Signal::OverBudget)), _) => return Ending::Killed(failure_of(&Death::Budget, limits)),
+            (Some(Event::Signal(Signal::OverDiskShare)), _) => {
+                let message = "The spill files of this user's queries exceed its share of the free disk space.";
+                return Ending::Killed(Failure::new("53100", message));
+            }
             (Some(Event::News(News::Idle)), _) => Phase::Idle,
             (Some(Event::News(News::Busy { ms_max })), _) => {
                 Phase::Busy { deadline: Instant::now() + Duration::from_millis(ms_max), ms_max }

@@ -136,6 +136,7 @@ impl Consumers {
         if is_taken || (attach.exclusive && !self.is_empty()) {
             return Err(AttachError::Exclusive);
         }
+        // No shares: a user who may consume from a queue can already take all its messages.
         if self.len() >= CONSUMERS_MAX {
             return Err(AttachError::TooMany);
         }

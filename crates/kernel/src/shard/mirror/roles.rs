@@ -216,6 +216,7 @@ impl Shard {
             return Ok(());
         };
         let change = self.mirrors.roles.changes.entry(scope).or_insert_with(|| Change::of(&order));
+        // No shares: only administrators and their links change the role of a site.
         if change.waiters.len() >= WAITERS_MAX {
             return Err(Error::Unconfirmed.into());
         }

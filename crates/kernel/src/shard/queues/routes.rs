@@ -93,6 +93,7 @@ impl QueueOps<'_> {
         if id == TopicId::NONE || self.journal.state().routes.get(id).is_some() {
             return Err(QueueError::Unsupported);
         }
+        // No shares: exchanges take declared memory, whose shares apply first unless the node is very large.
         if self.journal.state().routes.len() >= EXCHANGES_MAX {
             ctx.refused(format_args!("exchange {name}"), "exchanges of a shard", "refused: too many exchanges");
             return Err(QueueError::Overloaded { retry_after_ms: None });

@@ -183,6 +183,7 @@ impl TransactionOps<'_> {
         let number = self.journal().last_transfer();
         let result = match done {
             Ok(Done { producer, awaits }) if self.are_confirmed(&awaits, number) => Ok(producer),
+            // No shares: replies wait here only for other shards, and no client can prolong that wait.
             Ok(_) if self.transactions.held.len() >= HELD_MAX => Err(TransactionError::Unconfirmed),
             Ok(Done { producer, awaits: shards }) => {
                 let until_us = self.now.mono_us_after_ms(WAIT_MS_MAX);

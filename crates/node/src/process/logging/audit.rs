@@ -7,6 +7,7 @@
 //! - An entry never waits for storage in its caller's thread, and depends on neither the log's level nor its limit.
 //! - Every event with a client is in an entry, or is counted in one: as a repeat, among further events, or in a gap.
 
+use super::audit_shares::AuditShares;
 use kernel::telemetry::refusal;
 use ops::admin::audit::AuditEntry;
 use parking_lot::Mutex;
@@ -47,6 +48,9 @@ struct State {
     repeats: BTreeMap<AuditEntry, Option<AuditEntry>>,
     /// The number of keys in `repeats` by kind and address. `None` stands for all addresses.
     distinct: BTreeMap<(String, Option<String>), usize>,
+    shares: AuditShares,
+    /// For each kind and user, the entry that counts the events of this window beyond a share.
+    excess: BTreeMap<(String, Option<String>), AuditEntry>,
 }
 
 /// The fields of one event.
@@ -108,11 +112,18 @@ impl Waiting {
         self.change(|state| state.add(entry, at_ms))
     }
 
+    /// Tells the size limit of the stored log, of which each client gets a share.
+    pub fn set_log_size(&self, bytes_max: u64) {
+        self.state.lock().shares = AuditShares::new(bytes_max);
+    }
+
     /// Adds one entry for the repeats of each refusal and view, and begins a new window.
     pub fn end_window(&self) {
         self.change(|state| {
             state.distinct.clear();
-            std::mem::take(&mut state.repeats).into_values().flatten().for_each(|entry| state.push(entry));
+            std::mem::take(&mut state.repeats).into_values().flatten().for_each(|entry| state.push_within_share(entry));
+            std::mem::take(&mut state.excess).into_values().for_each(|entry| state.push(entry));
+            state.shares.end_minute();
         });
     }
 
@@ -188,6 +199,8 @@ impl State {
             dropped_count: 0,
             repeats: BTreeMap::new(),
             distinct: BTreeMap::new(),
+            shares: AuditShares::new(u64::MAX),
+            excess: BTreeMap::new(),
         }
     }
 
@@ -205,7 +218,7 @@ impl State {
             }
             self.repeats.insert(entry.clone(), None);
         }
-        self.push(AuditEntry { at_ms, first_at_ms: at_ms, count: 1, ..entry });
+        self.push_within_share(AuditEntry { at_ms, first_at_ms: at_ms, count: 1, ..entry });
         AuditOutcome::First
     }
 
@@ -219,6 +232,29 @@ impl State {
             limits.into_iter().for_each(|(key, _)| *self.distinct.entry(key).or_default() += 1);
         }
         has_capacity
+    }
+
+    /// Beyond its owner's share, an event is only counted. The process log still has the event's line.
+    fn push_within_share(&mut self, entry: AuditEntry) {
+        // An entry without a client already counts the events of many clients, and a window has only a few of them.
+        let has_client = entry.user.is_some() || entry.address.is_some();
+        if !has_client || self.shares.take(&entry, weight(&entry) as u64) {
+            return self.push(entry);
+        }
+        let AuditEntry { kind, user, result, first_at_ms, .. } = entry;
+        // A refusal can name any user, and each name would make another entry.
+        let user = user.filter(|_| kind != "refusal");
+        let excess = self.excess.entry((kind.clone(), user.clone())).or_insert_with(|| AuditEntry {
+            kind,
+            user,
+            result,
+            first_at_ms,
+            action: "further events beyond the client's share of the audit log".to_owned(),
+            object: "many objects".to_owned(),
+            setting: Some("audit.bytes_max".to_owned()),
+            ..AuditEntry::default()
+        });
+        (excess.at_ms, excess.count) = (excess.at_ms.max(entry.at_ms), excess.count + entry.count);
     }
 
     fn push(&mut self, entry: AuditEntry) {
@@ -250,6 +286,30 @@ fn weight(entry: &AuditEntry) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flood_of_any_kind_takes_only_its_share_of_the_log_and_is_still_counted() {
+        const LOG_BYTES: usize = 1 << 20;
+        for kind in ops::admin::audit::KINDS {
+            let waiting =
+                Waiting { state: Mutex::new(State::new()), has_entries: false.into(), arrived: Notify::new() };
+            waiting.set_log_size(LOG_BYTES as u64);
+            let add = |user: &str, address: &str, object: String| {
+                let [user, address] = [user, address].map(|text| Some(text.to_owned()));
+                let entry = AuditEntry { kind: kind.to_owned(), user, address, object, ..AuditEntry::default() };
+                waiting.change(|state| state.add(entry, 0));
+            };
+            for _minute in 0..10 {
+                (0..500).for_each(|number| add("eve", "192.0.2.1", number.to_string()));
+                waiting.end_window();
+            }
+            add("ann", "192.0.2.2", "evidence".to_owned());
+            let taken = waiting.take(usize::MAX);
+            assert!(taken.iter().map(weight).sum::<usize>() < LOG_BYTES / 20, "{kind}");
+            assert_eq!(taken.iter().map(|entry| entry.count).sum::<u64>(), 5_001, "{kind}");
+            assert_eq!(taken.last().unwrap().object, "evidence", "{kind}");
+        }
+    }
 
     #[test]
     fn every_event_of_a_flood_is_counted_and_the_lost_events_end_in_a_gap() {

@@ -6,6 +6,7 @@
 //! their rate limit (`limit.rs`).
 
 pub mod audit;
+mod audit_shares;
 mod limit;
 
 use audit::AuditOutcome;

@@ -12,6 +12,8 @@ use super::source::{Choice, Cursor, Sample, Source, Store};
 use super::{named_source, store};
 use crate::admin::{Admin, AdminError, Result, Right, Scope, queues};
 use crate::text::counted;
+use kernel::tables::jobs::RUNNING_MAX;
+use model::shares::{SharedLimit, Usage};
 use std::collections::{BTreeMap, BTreeSet};
 
 const RATE_DEFAULT: u32 = 500;
@@ -99,6 +101,7 @@ impl Admin {
             return Err(AdminError::conflict("no waiting message matches"));
         }
         progress.job.expected_count = preview.count;
+        check_share(scope, &progress.job).await?;
         let created = store::create(scope, self.trusted(namespace), &progress).await;
         // A request that has timed out may still have stored the job.
         self.host.wake_jobs();
@@ -148,6 +151,14 @@ impl Admin {
         let object = format!("{} {}", format!("{:?}", job.source_kind).to_lowercase(), job.source);
         self.trusted(namespace).requester().changed(object, format_args!("job {} {change}", job.id));
     }
+}
+
+/// Refuses a job beyond its owner's share of the namespace's running jobs.
+async fn check_share(scope: &Scope, new: &Job) -> Result<()> {
+    let stored = store::load::<Progress>(scope, None).await?;
+    let running = stored.iter().map(|it| &it.job).filter(|job| job.state == JobState::Running);
+    let usage = Usage::count(running.map(|job| &job.owner), &new.owner);
+    SharedLimit::new(RUNNING_MAX as u64).check(usage, "running jobs of a namespace").map_err(AdminError::conflict)
 }
 
 /// Returns the request's choice and rate.

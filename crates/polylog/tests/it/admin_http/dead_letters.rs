@@ -147,6 +147,27 @@ fn a_letter_stays_if_its_destination_is_deleted_or_full() {
 }
 
 #[test]
+fn one_user_cannot_take_all_running_jobs_of_a_namespace() {
+    let broker = Broker::start();
+    let queues = ["a", "b", "c", "d", "e", "f", "g"];
+    let mut client = Client::connect(broker.node.kafka);
+    client.make_topic("feed");
+    broker.ok("PUT /v1/queues/out {}");
+    for queue in queues {
+        broker.ok(&format!("PUT /v1/queues/{queue} {{}}"));
+        broker.ok(&format!("POST /v1/exchanges/feed/bindings {}", json!({ "destination": queue, "key": "#" })));
+    }
+    client.produce("feed", &[&b"slow"[..]; 200]);
+    until(|| queues.iter().all(|queue| ready(&broker, queue) == 200));
+    let outcomes = queues.map(|queue| {
+        let job = json!({ "to": "out", "rate": 1 });
+        rig::http::call(Some(broker.node.http), &format!("POST /v1/queues/{queue}/move"), &job.to_string())
+    });
+    assert!(outcomes[..6].iter().all(Result::is_ok), "{outcomes:?}");
+    assert!(outcomes[6].as_ref().is_err_and(|error| error.to_string().contains("6 of the 8 running jobs")));
+}
+
+#[test]
 fn a_job_resumes_after_each_kill_and_every_message_arrives_once() {
     let mut broker = Broker::start();
     let bodies = many_letters(&broker, 3_000);

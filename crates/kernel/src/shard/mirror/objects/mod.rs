@@ -121,6 +121,7 @@ impl ReplicationOps<'_> {
             return self.journal.reply_now(ctx.connection, request_id, Reply::Mirror(Err(MirrorError::Denied)));
         }
         let answer = match request {
+            // No shares: only mirrors ask, and the sites of a mirror trust each other.
             _ if self.replication.held.len() >= HELD_MAX => Err(Error::Busy),
             Request::Begin => self.begin(ctx).map(|()| Some(Answer::Done)),
             Request::Inventory { is_first } => self.inventory(ctx, is_first).map(Some),
@@ -171,6 +172,7 @@ impl ReplicationOps<'_> {
         let namespace = ctx.namespace;
         let key = (ctx.namespace, ctx.connection);
         self.forget_follower(key);
+        // No shares: only mirrors follow, and the sites of a mirror trust each other.
         if self.replication.followers.keys().filter(|(of, _)| *of == namespace).count() >= FOLLOWERS_MAX {
             return Err(Error::TooManyLinks);
         }

@@ -120,6 +120,7 @@ impl ReplicationOps<'_> {
         from: u64,
     ) -> Result<(), Error> {
         let (queue, ledger) = self.orphans(ctx, id)?;
+        // No shares: only administrators read orphans.
         if self.replication.orphan_reads.len() >= READS_MAX {
             return Err(Error::Busy);
         }
