@@ -147,6 +147,14 @@ pub trait Stream: Session {
     fn may_sleep(&self) -> bool {
         false
     }
+
+    /// True while the session takes no input because a request waits for as long as its client has chosen. The driver
+    /// does not read then, so it watches the socket for the client's close instead, and drops the unread requests.
+    ///
+    /// Never true under backpressure: a client may publish and close, and its unread messages must still arrive.
+    fn is_blocked_by_long_poll(&self) -> bool {
+        false
+    }
 }
 
 /// The decoded layer, for protocols whose transport does the framing, such as gRPC.

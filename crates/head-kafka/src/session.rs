@@ -113,7 +113,18 @@ struct PartialRequest {
     bytes: usize,
 }
 
+impl Queued {
+    /// True if the client chooses how long the request waits.
+    fn may_wait_long(&self) -> bool {
+        matches!(self.key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+    }
+}
+
 impl Stream for Session {
+    fn is_blocked_by_long_poll(&self) -> bool {
+        self.at_bound() && self.queue.front().is_some_and(Queued::may_wait_long)
+    }
+
     // Clients ask for every answer, so `Settings::unsent_bytes_max` throttles their requests instead.
     const OUTPUT_AHEAD_BYTES_MAX: usize = usize::MAX;
 
@@ -126,7 +137,7 @@ impl Stream for Session {
             };
             self.arriving = None;
             self.active_us = now.mono_us;
-            self.enqueue(now, frame);
+            self.enqueue(now, catalog, frame);
             self.advance(now, catalog);
         }
         self.track_arrival(now, input.len());
@@ -412,7 +423,7 @@ impl Session {
         });
     }
 
-    fn enqueue(&mut self, now: Now, frame: Frame) {
+    fn enqueue(&mut self, now: Now, catalog: &Catalog, frame: Frame) {
         let Frame { key, version, correlation_id, client_id, body, bytes } = frame;
         let format = Format { version, flexible: key.is_flexible(version) };
         let (request, bytes) = match Request::read(key, format, body) {
@@ -433,7 +444,7 @@ impl Session {
             }
             _ => {}
         }
-        let charged_bytes = self.memory_bytes(&request, bytes);
+        let charged_bytes = self.memory_bytes(catalog, &request, bytes);
         self.charge.memory().spend(REQUEST_WORK_BYTES + charged_bytes);
         if self.charge.try_grow(charged_bytes).is_err() {
             // The protocol has no error code that fits every request. Clients reconnect and retry.
@@ -452,17 +463,13 @@ impl Session {
     }
 
     /// The session memory that a request holds until its response is ready.
-    fn memory_bytes(&self, request: &Request, bytes: usize) -> usize {
-        let may_wait_long = || {
-            self.queue.iter().any(|queued| {
-                matches!(queued.key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
-            })
-        };
+    fn memory_bytes(&self, catalog: &Catalog, request: &Request, bytes: usize) -> usize {
+        let may_wait_long = || self.queue.iter().any(Queued::may_wait_long);
         let bytes = match request {
             Request::Produce(_) | Request::Fetch(_) if bytes <= FREE_BYTES_MAX || may_wait_long() => bytes,
             // The shard's admission bounds running publishes, and a running fetch pays through `fetch_session.rs`.
             Request::Produce(_) | Request::Fetch(_) => 0,
-            _ => bytes + request.named() * ITEM_BYTES,
+            _ => bytes + (request.named() + request.implied(catalog, contract::Session::ctx(self))) * ITEM_BYTES,
         };
         if bytes <= FREE_BYTES_MAX { 0 } else { bytes }
     }

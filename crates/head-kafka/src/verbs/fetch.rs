@@ -105,6 +105,9 @@ const REPLICA_VERSION_MIN: i16 = 11;
 const EMPTY_BATCH_VERSION_MIN: i16 = 11;
 /// A session makes room for at most this many partitions in advance, because a request may repeat one partition.
 const RESERVED_MAX: usize = 64;
+/// A longer `max_wait_ms` gets its response after this time, and the client fetches again. The write reveals a client
+/// whose close is stuck behind requests that the node does not read.
+const WAIT_MS_MAX: u64 = 10 * 60_000;
 /// The throttle time of a fetch that found no memory.
 const NO_MEMORY_BACKOFF_MS: i32 = 500;
 
@@ -127,7 +130,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
         isolation: IsolationLevel { committed_only: request.isolation_level == 1 },
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,
-        deadline_us: cx.now.mono_us_after_ms(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        deadline_us: cx.now.mono_us_after_ms(u64::try_from(request.max_wait_ms).unwrap_or(0).min(WAIT_MS_MAX)),
         turns: VecDeque::new(),
         parts: Vec::new(),
         read_count: 0,

@@ -7,7 +7,9 @@
 
 use super::outcome::Outcome;
 use super::request::Request;
+use crate::map;
 use crate::wire::messages::share_acknowledge::{AcknowledgeTopic, AcknowledgementBatch};
+use kernel::{Catalog, Ctx};
 
 /// Items per request.
 const ITEMS_MAX: usize = 200_000;
@@ -32,6 +34,18 @@ impl Request {
             return Err(Outcome::Close(format!("a request has {count} items and the limit is {ITEMS_MAX}")));
         }
         Ok(())
+    }
+
+    /// The number of partitions that the request works on without naming them. Metadata and Fetch pay for theirs when
+    /// they run, and the reports of groups take fetch memory.
+    pub fn implied(&self, catalog: &Catalog, who: &Ctx) -> usize {
+        match self {
+            Request::DescribeLogDirs(request) if request.topics.is_none() => {
+                // Unchecked: only the count leaves this function, and the verb checks the right on the cluster.
+                map::topics(catalog, &who.as_system()).map(|topic| topic.partitions.len()).sum()
+            }
+            _ => 0,
+        }
     }
 
     /// The number of items, including nested items.

@@ -35,6 +35,7 @@ use crate::node::Node;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::{Close, Stream};
 use kernel::Catalog;
+use kernel::telemetry::refusal::Requester;
 use model::Now;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -42,9 +43,9 @@ use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
@@ -62,6 +63,9 @@ const SEALED_AHEAD_BYTES: usize = 192 * 1024;
 const CLOSE_FLUSH_US: u64 = 2_000_000;
 /// Poll interval while a shard's mailbox is full.
 const MAILBOX_WAIT: Duration = Duration::from_millis(1);
+
+/// Poll interval for the close of a client whose socket is not read ([`Stream::is_blocked_by_long_poll`]).
+const CLOSE_CHECK_US: u64 = 1_000_000;
 
 /// Timer duration when no deadline is pending.
 const FAR_AWAY: Duration = Duration::from_secs(3600);
@@ -239,8 +243,10 @@ impl<S: Stream> Connection<S> {
             let peer = driver.arrival().peer;
             let endpoint = driver.arrival().endpoint.clone();
             let visitor = Visitor { stream: stream.into_std().ok()?, received: input.freeze(), peer, endpoint };
-            if !node.visitors.pass(visitor) {
-                driver.memory().refused("a connection", "HTTP connections", "closed: too many connections wait");
+            if let Some(closed) = node.visitors.pass(visitor) {
+                let requester =
+                    Requester { address: Some(closed.ip()), protocol: Some("http"), ..Requester::default() };
+                requester.refused("a connection", "HTTP connections", "closed: too many connections wait");
             }
             return None;
         }
@@ -318,7 +324,7 @@ impl<S: Stream> Connection<S> {
                 tokio::time::sleep(MAILBOX_WAIT).await;
                 continue;
             }
-            let wanted_us = self.next_timeout_us().min(self.driver.resume_us(now).unwrap_or(u64::MAX));
+            let wanted_us = self.next_timeout_us(now).min(self.driver.resume_us(now).unwrap_or(u64::MAX));
             if has_read && wanted_us <= now.mono_us {
                 // A socket that is always readable would keep the timer from firing.
                 self.handle_timer();
@@ -778,7 +784,7 @@ impl<S: Stream> Connection<S> {
             .is_some_and(|forwarding| !self.driver.is_hurried() && forwarding.must_pause(connection))
     }
 
-    fn next_timeout_us(&self) -> u64 {
+    fn next_timeout_us(&self, now: Now) -> u64 {
         if let Some((_, give_up_us)) = &self.closing {
             // The session's expired timeouts are no longer handled and would make the loop spin.
             return *give_up_us;
@@ -786,6 +792,9 @@ impl<S: Stream> Connection<S> {
         let mut next_us = self.driver.session.poll_timeout().unwrap_or(u64::MAX);
         if !self.output.is_empty() {
             next_us = next_us.min(self.output_moved_us.saturating_add(self.node.settings.write_stall_us()));
+        }
+        if self.driver.session.is_blocked_by_long_poll() {
+            next_us = next_us.min(now.mono_us + CLOSE_CHECK_US);
         }
         if let Some(end_us) = self.unsent.round_end_us() {
             next_us = next_us.min(end_us);
@@ -798,6 +807,7 @@ impl<S: Stream> Connection<S> {
         if self.closing.is_some() {
             return;
         }
+        self.finishing |= self.driver.session.is_blocked_by_long_poll() && self.has_client_closed();
         if self.window_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
             let reason = "the client stalled while holding memory that other connections need";
             if self.hogs_request_memory() {
@@ -820,6 +830,12 @@ impl<S: Stream> Connection<S> {
         } else if self.driver.session.poll_timeout().is_some_and(|at| at <= now.mono_us) {
             self.driver.handle_timeout(now);
         }
+    }
+
+    /// True once the client's FIN or reset has arrived, even behind unread bytes.
+    fn has_client_closed(&self) -> bool {
+        let readiness = pin!(self.stream.ready(Interest::READABLE)).poll(&mut Context::from_waker(Waker::noop()));
+        matches!(readiness, Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
     fn track_read(&mut self, count: usize) {

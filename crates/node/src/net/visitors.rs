@@ -6,11 +6,16 @@
 
 use crate::net::listener::Endpoint;
 use bytes::Bytes;
+use contract::memory::network;
+use model::shares::largest_owner;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::Notify;
 
-/// The line holds this many sockets, each with at most one read. A further socket closes.
+/// The line holds this many sockets, each with at most one read. A further socket closes the newest socket of the
+/// address that has the most.
 const WAITING_MAX: usize = 128;
 
 /// A plain connection whose first request has begun.
@@ -23,9 +28,10 @@ pub struct Visitor {
     pub endpoint: Arc<Endpoint>,
 }
 
+#[derive(Default)]
 pub struct Visitors {
-    sender: mpsc::Sender<Visitor>,
-    receiver: Mutex<mpsc::Receiver<Visitor>>,
+    waiting: Mutex<VecDeque<Visitor>>,
+    arrived: Notify,
 }
 
 /// True if the bytes begin a method of HTTP/1. The preface of HTTP/2 begins with `PR`, and so does a PROXY header.
@@ -33,20 +39,26 @@ pub(super) fn opens_request(input: &[u8]) -> bool {
     [b"GE", b"PO", b"PU", b"DE", b"HE", b"OP"].iter().any(|method| input.starts_with(*method))
 }
 
-impl Default for Visitors {
-    fn default() -> Visitors {
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        Visitors { sender, receiver: Mutex::new(receiver) }
-    }
-}
-
 impl Visitors {
-    /// Returns false if the line is full.
-    pub(super) fn pass(&self, visitor: Visitor) -> bool {
-        self.sender.try_send(visitor).is_ok()
+    /// Returns the address of the connection that a full line has closed.
+    pub(super) fn pass(&self, visitor: Visitor) -> Option<SocketAddr> {
+        let mut waiting = self.waiting.lock();
+        waiting.push_back(visitor);
+        self.arrived.notify_one();
+        if waiting.len() <= WAITING_MAX {
+            return None;
+        }
+        let (largest, _) = largest_owner(waiting.iter().map(|it| (network(it.peer.ip()), 1)))?;
+        let newest = waiting.iter().rposition(|it| network(it.peer.ip()) == largest)?;
+        waiting.remove(newest).map(|closed| closed.peer)
     }
 
     pub async fn next(&self) -> Visitor {
-        self.receiver.lock().await.recv().await.expect("this value holds a sender")
+        loop {
+            if let Some(visitor) = self.waiting.lock().pop_front() {
+                return visitor;
+            }
+            self.arrived.notified().await;
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! Silent, slow and stalled peers get disconnected, other clients keep working, and memory stays bounded.
 
 use crate::support::kafka_client::{Client, fetch_request, fetch_request_from, frame};
-use crate::support::process::{LONG, Node, TestDir};
+use crate::support::process::{LONG, Node, TestDir, until};
 use kafka_protocol::messages::ApiVersionsRequest;
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -324,4 +324,19 @@ fn the_log_names_the_address_request_and_version_of_a_client_that_is_too_old() {
     child.kill().unwrap();
     child.wait().unwrap();
     assert!(line.unwrap().unwrap().contains("127.0.0.1"));
+}
+
+#[test]
+fn a_client_that_closes_behind_a_full_pipeline_of_long_polls_loses_its_socket() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    rig::http::call(Some(node.http), "PUT /v1/topics/quiet", "{}").unwrap();
+    let polls = frame(11, 1, &fetch_request("quiet", 0).with_min_bytes(1).with_max_wait_ms(i32::MAX)).repeat(100);
+    let mut peer = that_send(&node, &polls, 1).remove(0);
+    until(|| node.stat(RECEIVED) >= polls.len() as u64);
+    // The close arrives behind bytes that the node does not read.
+    peer.write_all(&polls).unwrap();
+    peer.shutdown(std::net::Shutdown::Write).unwrap();
+    peer.set_read_timeout(Some(LONG)).unwrap();
+    assert_eq!(peer.read(&mut [0]).unwrap(), 0);
 }
