@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The refusals that both protocols share, and their causes in the kernel. Each protocol adds its own codes.
 
+use contract::memory::Exhausted;
 use kernel::api::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, Full, LocateError, PublishError, ReadError,
 };
@@ -101,6 +102,12 @@ impl fmt::Display for Error {
             | Error::Full(text)
             | Error::Failed(text) => f.write_str(text),
         }
+    }
+}
+
+impl From<Exhausted> for Error {
+    fn from(_: Exhausted) -> Error {
+        Error::Busy
     }
 }
 

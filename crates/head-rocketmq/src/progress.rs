@@ -18,6 +18,8 @@ use std::ops::Range;
 
 /// A wide topic is described in waves, so that one step of a request stays short.
 const WAVE_QUEUES_MAX: usize = 256;
+/// The memory of one position: in its map, and as a member of a JSON object.
+const POSITION_BYTES: usize = 256;
 const DESCRIBE: LedgerAction = LedgerAction::Describe { leases_max: 0 };
 
 /// A group's position in one queue.
@@ -63,9 +65,13 @@ impl Broker {
     /// `None` selects every group or topic that the caller may describe.
     pub async fn positions(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Positions, Error> {
         let offsets = self.offsets(group, topic).await?;
+        self.reserve(offsets.len() * POSITION_BYTES)?;
+        let catalog = self.catalog();
         let mut positions = Positions::new();
         let mut track = |group: &str, name: &str, queue, at: Position| {
-            if topic.is_none_or(|topic| topic.name() == name) && self.topic(name, Action::Describe).is_ok() {
+            if topic.is_none_or(|topic| topic.name() == name)
+                && Topic::find(&catalog, &self.ctx, name, Action::Describe).is_ok()
+            {
                 let old = positions.entry((group.to_owned(), name.to_owned())).or_default().entry(queue).or_default();
                 if at.consumed >= old.consumed {
                     *old = at;
@@ -73,14 +79,15 @@ impl Broker {
             }
         };
         // Unchecked: the lookup only finds names, and `track` asks about each name.
-        let catalog = self.catalog();
         let system = self.ctx.as_system();
         for one in offsets {
             if let Some(stored) = catalog.by_id(&system, TopicId(one.topic_id)) {
                 track(&one.group, &stored.name, one.queue, Position { consumed: one.offset, ..Position::default() });
             }
         }
-        for one in self.ledgers(group, 0).await? {
+        let ledgers = self.ledgers(group, 0).await?;
+        self.reserve(ledgers.len() * POSITION_BYTES)?;
+        for one in ledgers {
             track(&one.group, &one.source, one.index, Position::of(&one));
         }
         Ok(positions)

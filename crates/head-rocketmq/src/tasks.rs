@@ -6,11 +6,12 @@
 //! Must not know: what a task does, or either protocol.
 
 use crate::coordinator::{NUMBER, Verb};
+use crate::errors::Error;
 use crate::registrations::Registrations;
 use crate::resends::Resends;
 use crate::settings::Settings;
 use crate::traffic::Tally;
-use contract::memory::ClientMemory;
+use contract::memory::{Charge, ClientMemory};
 use contract::tasks::{Shared, Task, TaskId};
 use contract::{Submission, login};
 use kernel::{Catalog, Command, Ctx};
@@ -34,6 +35,8 @@ pub struct Broker {
     task: Task,
     pub settings: Arc<Settings>,
     pub(crate) memory: ClientMemory,
+    /// The memory of the rows that the request builds, until its task ends. `None` for a request that builds none.
+    working_set: Option<Shared<Charge>>,
     pub(crate) registrations: Shared<Registrations>,
     pub(crate) tally: Arc<Tally>,
 }
@@ -53,7 +56,7 @@ impl<T> Tasks<T> {
         let memory = self.memory.clone();
         let registrations = self.registrations.clone();
         let tally = self.tally.clone();
-        self.runner.spawn(ctx, |task| start(Broker { task, settings, memory, registrations, tally }))
+        self.runner.spawn(ctx, |task| start(Broker { task, settings, memory, working_set: None, registrations, tally }))
     }
 
     /// Also sends the reports that are due.
@@ -128,6 +131,20 @@ impl<T> Tasks<T> {
 }
 
 impl Broker {
+    /// From now on, each topic that the request looks up reserves one row for each of its queues. A request of a few
+    /// bytes can name a topic of 100,000 queues, and no verb can reach those queues without the lookup.
+    pub(crate) fn with_working_set(self) -> Broker {
+        Broker { working_set: Some(Shared::new(self.memory.charge())), ..self }
+    }
+
+    /// Adds `bytes` to the request's working set, if the request has one.
+    ///
+    /// # Errors
+    /// `Busy` if the client's owner has no room.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Error> {
+        Ok(self.working_set.as_ref().map_or(Ok(()), |charge| charge.lock().try_grow(bytes))?)
+    }
+
     /// The same task under another identity.
     pub fn acting_as(&self, ctx: Arc<Ctx>) -> Broker {
         self.with(self.task.acting_as(ctx))
@@ -149,6 +166,7 @@ impl Broker {
             task,
             settings: self.settings.clone(),
             memory: self.memory.clone(),
+            working_set: self.working_set.clone(),
             registrations: self.registrations.clone(),
             tally: self.tally.clone(),
         }

@@ -50,6 +50,10 @@ pub const WRITE_QUEUES: &str = "rocketmq.write.queues";
 const ORDER: &str = "rocketmq.order";
 /// Room in a batch for the properties and the record overhead of one send.
 const OVERHEAD_BYTES: usize = 1024 * 1024;
+/// The JSON text about one queue, without the topic's name.
+const ROW_BYTES: usize = 192;
+/// That text exists as a row, in its table, in the body and in the frame.
+const ROW_COPIES: usize = 4;
 
 /// A topic that the caller may use for one action.
 #[derive(Clone, Debug)]
@@ -182,8 +186,11 @@ pub fn attribute_changes(text: &str) -> impl Iterator<Item = Result<(&str, Optio
 }
 
 impl Broker {
+    /// Like [`Topic::find`], and reserves the request's working set by the size of the topic.
     pub fn topic(&self, name: &str, action: Action) -> Result<Topic, Error> {
-        Topic::find(&self.catalog(), &self.ctx, name, action)
+        let topic = Topic::find(&self.catalog(), &self.ctx, name, action)?;
+        self.reserve(topic.stored.partitions.len() * ROW_COPIES * (ROW_BYTES + name.len()))?;
+        Ok(topic)
     }
 
     /// The shape as routes show it. An operator can hide the write permission to drain the broker.

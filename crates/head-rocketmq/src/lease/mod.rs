@@ -34,6 +34,10 @@ use model::{Offset, ShardId};
 use std::sync::Arc;
 
 pub const COUNT_MAX: u32 = 32;
+/// The head's and the kernel's state for one queue of a waiting poll.
+const SOURCE_BYTES: usize = 96;
+/// A command that opens one ledger, or its reply.
+const OPENING_BYTES: usize = 384;
 pub const INVISIBLE_MS_MAX: u64 = 12 * 3_600_000;
 /// The size of one answer. The first message may be larger.
 const BYTES_MAX: u32 = 1024 * 1024;
@@ -80,6 +84,7 @@ impl Broker {
         let rules = rules(receive, &group, self.existing_dead_letters(receive.group, &topic));
         let mut rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
         let mut sources = self.sources(receive, &topic).await?;
+        let _sources = self.memory.try_charge(sources.len() * SOURCE_BYTES)?;
         let resent = self.resent_queue(receive.group, &topic).filter(|_| {
             let name = &resent_topic(receive.group, topic.name());
             receive.lite.is_none()
@@ -274,7 +279,9 @@ impl Broker {
         let settings = self.consuming_group(group, topic).await?;
         let reader = self.acting_as(topic.ctx.clone());
         let mut asks = Vec::new();
-        for Committed { queue, offset, .. } in offsets.await? {
+        let offsets = offsets.await?;
+        let _asks = self.memory.try_charge(offsets.len() * OPENING_BYTES)?;
+        for Committed { queue, offset, .. } in offsets {
             let at = topic.queue(queue)?;
             asks.push(reader.ask(at.shard, manage(group, &[at], LedgerAction::Open(Start::At(Offset(offset))))));
         }

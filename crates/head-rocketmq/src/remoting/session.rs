@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 /// Reading pauses at this size of unanswered requests, long polls excepted.
 const UNANSWERED_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Reading pauses at this many open requests of [`Pace::Heavy`].
+/// Reading pauses at this many open requests of [`Pace::Read`] and [`Pace::Heavy`].
 const HEAVY_MAX: usize = 8;
 /// The memory of a task, without its request.
 const TASK_BYTES: usize = 3 * 1024;
@@ -202,7 +202,7 @@ impl Session {
             return self.respond(now, open, Err(refusal));
         }
         let task = self.tasks.spawn(ctx, |broker| {
-            let running = start(broker);
+            let running = start(if open.pace == Pace::Heavy { broker.with_working_set() } else { broker });
             async { Done::Responded(running.await) }
         });
         self.open.insert(task, open);
@@ -317,7 +317,7 @@ impl Load {
             }
             self.poll_count += 1;
         } else {
-            self.heavy_count += usize::from(open.pace == Pace::Heavy);
+            self.heavy_count += usize::from(open.pace != Pace::Light);
             self.bytes += open.bytes;
         }
         Ok(())
@@ -328,7 +328,7 @@ impl Load {
             self.poll_count -= 1;
             self.polls.shrink(open.bytes);
         } else {
-            self.heavy_count -= usize::from(open.pace == Pace::Heavy);
+            self.heavy_count -= usize::from(open.pace != Pace::Light);
             self.bytes -= open.bytes;
         }
     }

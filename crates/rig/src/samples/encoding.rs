@@ -8,7 +8,7 @@
 //! | MQTT | `FIRST-BYTE FIELDS`, with the first byte in hexadecimal |
 //! | Remoting | `CODE NAME=VALUE.. [BODY]`; the body is JSON, `body=TEXT`, `zlib=TEXT` or `batch=TEXT` |
 //! | gRPC | `METHOD [open] FIELDS`, with `1=TEXT`, `1:NUMBER` and `1( FIELDS )`; an `open` call does not end |
-//! | HTTP | `METHOD PATH [NAME:VALUE..] [BODY]`; the names of headers begin with `X-` or `Content-` |
+//! | HTTP | `METHOD PATH [NAME:VALUE..] [BODY]`; the names of headers begin with `X-`, `Content-` or `Cookie` |
 //! | any | `hex BYTES` |
 //!
 //! | field | is |
@@ -237,14 +237,15 @@ fn remoting(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
 }
 
 fn http(out: &mut Vec<u8>, user: Option<&str>, words: &[&str]) {
-    let is_header = |word: &&&str| word.starts_with("X-") || word.starts_with("Content-");
+    let is_header = |word: &&&str| ["X-", "Content-", "Cookie:"].iter().any(|start| word.starts_with(start));
     let (given, body) = words[2..].split_at(words[2..].iter().take_while(is_header).count());
     let method = words[0];
     let path = words[1];
     let body = body.join(" ");
     let usual =
         (!given.iter().any(|header| header.starts_with("Content-"))).then_some("Content-Type: application/json");
-    let headers: String = given.iter().copied().chain(usual).flat_map(|header| [header, "\r\n"]).collect();
+    let given = given.iter().copied().filter(|header| user.is_some() || !header.starts_with("Cookie:"));
+    let headers: String = given.chain(usual).flat_map(|header| [header, "\r\n"]).collect();
     let login = user.map(|user| base64::write(format!("{user}:{SECRET}").as_bytes()));
     let login = login.map(|login| format!("Authorization: Basic {login}\r\n")).unwrap_or_default();
     let head = format!(

@@ -93,7 +93,12 @@ impl Listeners {
     pub fn add_user(&self, user: &str) -> io::Result<()> {
         let administer =
             |request: &str, body: serde_json::Value| http::call(Some(self.http), request, &body.to_string());
-        administer(&format!("PUT /v1/users/{user}"), json!({ "tags": ["management"] }))?;
+        let mut account = json!({ "tags": ["management"] });
+        if user == OWNER {
+            // The console takes no access key.
+            account["password"] = "sample-password".into();
+        }
+        administer(&format!("PUT /v1/users/{user}"), account)?;
         administer(&format!("PUT /v1/users/{user}/keys/k"), json!({ "secret": SECRET }))?;
         let keys = format!("{user}.#");
         for mut rule in [
@@ -171,6 +176,9 @@ pub fn sections() -> Vec<Section> {
 pub struct Objects {
     /// RocketMQ's id of the last message that a row has sent.
     message_id: String,
+    /// The owner's login to the console, and the token of its forms.
+    cookie: String,
+    form_token: String,
     connections: Vec<Client>,
 }
 
@@ -194,7 +202,17 @@ impl Objects {
     fn add(&mut self, listeners: &Listeners, wire: Wire, text: &str, size: Size) -> io::Result<()> {
         let deadline = Instant::now() + SETUP_TIME_MAX;
         let mut client = Client::log_in(listeners, wire, Ipv4Addr::new(127, 0, 2, 1), OWNER, deadline)?;
-        let answer = client.call(&self.template(wire, text).request(Some(OWNER), size, 0), deadline)?.served()?;
+        let answer = client.call(&self.template(wire, text).request(Some(OWNER), size, 0), deadline)?;
+        let words = String::from_utf8_lossy(&answer.bytes);
+        let between = |start, end| Some(words.split_once(start)?.1.split_once(end)?.0.to_owned());
+        if let Some(token) = between(r#"name="token" value=""#, '"') {
+            self.form_token = token;
+        }
+        if let Some(cookie) = between("set-cookie: ", ';') {
+            self.cookie = cookie;
+            return Ok(());
+        }
+        let answer = answer.served()?;
         if let Some(id) = answer.message_id() {
             self.message_id = id;
         }
@@ -203,8 +221,11 @@ impl Objects {
     }
 
     /// Fills in `$m`, the id of the stored message, and `$p`, that message's physical offset.
+    /// `$c` is the header with the console's cookie, `$f` the header of a form, and `$t` the token of a form.
     pub fn template(&self, wire: Wire, text: &str) -> Template {
         let offset = self.message_id.get(16..).and_then(|hex| u64::from_str_radix(hex, 16).ok()).unwrap_or(0);
+        let text = text.replace("$c", &format!("Cookie:{}", self.cookie)).replace("$t", &self.form_token);
+        let text = text.replace("$f", "Content-Type:application/x-www-form-urlencoded");
         Template::new(wire, &text.replace("$m", &self.message_id).replace("$p", &offset.to_string()))
     }
 }

@@ -4,6 +4,8 @@
 //! | text | stands for |
 //! |---|---|
 //! | `<N:x>`, `<N x>`, `<N,x>` | `x` once, or `N` times in the largest form: joined by nothing, spaces or commas |
+//! | `<N#>` | the number 10, or `N` in the largest form |
+//! | `PARTITIONS`, `RECORD` as `N` | the broker's limits: the partitions of a topic, and the bytes of a record |
 //! | `$i` | the index within the innermost repetition |
 //! | `$n` | the number of the request, which makes a name new |
 //! | `$u`, `$k` | the user and the user's access key |
@@ -12,6 +14,7 @@
 
 use super::encoding::Request;
 use super::{SECRET, Wire};
+use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
@@ -56,13 +59,27 @@ fn expand(rest: &mut &str, size: Size) -> String {
             *rest = &after[1..];
             return out;
         };
-        let (count, inside) = inside.split_at(inside.find([':', ' ', ',']).expect("a repetition has a separator"));
-        let count = if size == Size::Largest { count.parse().expect("a repetition has a count") } else { 1 };
+        let (count, inside) = inside.split_at(inside.find([':', ' ', ',', '#']).expect("a repetition has a separator"));
+        if let Some(after) = inside.strip_prefix("#>") {
+            out += &if size == Size::Largest { largest(count) } else { 10 }.to_string();
+            *rest = after;
+            continue;
+        }
+        let count = if size == Size::Largest { largest(count) } else { 1 };
         let separator = inside[..1].trim_matches(':');
         *rest = &inside[1..];
         repeat(&mut out, &expand(rest, size), count, separator);
     }
     out + std::mem::take(rest)
+}
+
+fn largest(count: &str) -> usize {
+    match count {
+        "PARTITIONS" => PARTITIONS_PER_TOPIC_MAX as usize,
+        // The rest of the batch is left to the framing and to a protocol's properties.
+        "RECORD" => BATCH_BYTES_MAX - 4096,
+        digits => digits.parse().expect("a repetition has a count"),
+    }
 }
 
 fn repeat(out: &mut String, item: &str, count: usize, separator: &str) {
@@ -84,8 +101,8 @@ mod tests {
 
     #[test]
     fn a_repetition_appears_once_or_at_its_full_count() {
-        let text = "[<3,a$i=<2:x>>] <2 b>";
-        assert_eq!(expand(&mut { text }, Size::Smallest), "[a0=x] b");
-        assert_eq!(expand(&mut { text }, Size::Largest), "[a0=xx,a1=xx,a2=xx] b b");
+        let text = "[<3,a$i=<2:x>>] <2 b> <PARTITIONS#>";
+        assert_eq!(expand(&mut { text }, Size::Smallest), "[a0=x] b 10");
+        assert_eq!(expand(&mut { text }, Size::Largest), "[a0=xx,a1=xx,a2=xx] b b 100000");
     }
 }

@@ -24,14 +24,11 @@ use std::sync::Arc;
 
 /// A push consumer with this many unacknowledged messages gets no more. Clients keep 1,024 to 4,096 by default.
 const RENEWED_MAX: usize = 65_536;
-/// The head's and the kernel's state for one queue of a waiting poll.
-const SOURCE_BYTES: usize = 96;
 
 impl Caller {
     pub(super) async fn receive(&self, request: ReceiveMessageRequest) -> Outcome {
         let topic = self.consumed_topic(&request.group, &request.message_queue.topic)?;
         let (interrupt, lite) = self.enter_as_receiver(&topic)?;
-        let source_count = lite.as_ref().map_or(topic.stored.partitions.len(), Vec::len);
         let receive = Receive {
             group: &request.group.name,
             topic: topic.name(),
@@ -46,7 +43,6 @@ impl Caller {
             attempt: request.attempt_id.clone().filter(|id| !id.is_empty()).map(Bytes::from),
             lite: lite.as_deref(),
         };
-        let _charge = self.broker.memory.try_charge(receive.queue.map_or(source_count, |_| 1) * SOURCE_BYTES)?;
         let records = self.broker.receive_unless(&receive, interrupt).await?.records;
         self.deliver(&request, &receive, &topic, &records).map(|response| stamped(response, self.broker.now()))
     }

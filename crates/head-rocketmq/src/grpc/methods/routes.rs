@@ -17,6 +17,8 @@ use prost::Message;
 
 /// Every queue repeats the endpoints and the topic. A larger route is refused.
 const ROUTE_BYTES_MAX: usize = 1024 * 1024;
+/// The memory of one queue of a route, while the answer is built.
+const QUEUE_BYTES: usize = 512;
 const ALL_QUEUES: i32 = -1;
 
 enum Permission {
@@ -31,6 +33,7 @@ impl Caller {
         let topic = self.topic(&request.topic, Action::Describe)?;
         self.repeat_refusal()?;
         let count = topic.shape.read_queues.max(topic.shape.write_queues) as i32;
+        let _rows = self.broker.memory.try_charge(count as usize * QUEUE_BYTES)?;
         let message_queues = self.queues(&topic, request.topic, request.endpoints, 0..count)?;
         Ok(Response::of(&QueryRouteResponse { status: Status::ok(), message_queues }))
     }
@@ -42,6 +45,7 @@ impl Caller {
         // A FIFO consumer processes the messages of one answer in turn, so an assignment for each queue adds threads.
         let is_split = is_fifo && topic.message_type() != "LITE";
         let ids = if is_split { 0..topic.shape.read_queues as i32 } else { ALL_QUEUES..0 };
+        let _rows = self.broker.memory.try_charge(ids.len() * QUEUE_BYTES)?;
         let queues = self.queues(&topic, request.topic, request.endpoints, ids)?;
         let assignments = queues.into_iter().map(|message_queue| Assignment { message_queue }).collect();
         Ok(Response::of(&QueryAssignmentResponse { status: Status::ok(), assignments }))

@@ -82,7 +82,8 @@ pub(super) async fn assignment(call: Call) -> Response {
         ("PULL", share(&strategy_name, count, rank, ids.len())?)
     };
     let assign = |queue| json!({"messageQueue": message_queue(&call, topic.name(), queue), "mode": mode});
-    respond(json!({"messageQueueAssignments": Value::from_iter(queues.into_iter().map(assign))}))
+    let rows: Vec<String> = queues.into_iter().map(|queue| assign(queue).to_string()).collect();
+    respond(format_args!(r#"{{"messageQueueAssignments":[{}]}}"#, rows.join(",")))
 }
 
 pub(super) async fn running_info(call: Call) -> Response {

@@ -20,8 +20,13 @@ pub(super) fn message_queue(call: &Call, topic: &str, queue: impl Into<i64>) -> 
 
 /// Writes a map as Java's fastjson does. The keys may be objects, so the result is not standard JSON.
 pub(super) fn map(entries: impl IntoIterator<Item = (Value, impl Display)>) -> String {
-    let entries: Vec<String> = entries.into_iter().map(|(key, value)| format!("{key}:{value}")).collect();
+    let entries: Vec<String> = entries.into_iter().map(|(key, value)| entry(&key, value)).collect();
     format!("{{{}}}", entries.join(","))
+}
+
+/// One entry of such a map. A long list keeps its rows as text, because a `Value` takes ten times the memory.
+pub(super) fn entry(key: &Value, value: impl Display) -> String {
+    format!("{key}:{value}")
 }
 
 /// The broker that has the queues, with all its addresses.

@@ -162,6 +162,7 @@ async fn oldest_ms(call: &Call) -> Option<i64> {
     let mut topics = call.broker.topics();
     topics.sort_by_key(|topic| topic.stored.partitions.first().map(|at| at.partition));
     topics.truncate(OLDEST_QUEUES_MAX);
+    topics.shrink_to_fit();
     let mut asks = Vec::new();
     for queue in 0..OLDEST_QUEUES_MAX {
         let places = topics.iter().filter_map(|topic| Some((topic, topic.stored.partitions.get(queue)?)));

@@ -25,7 +25,7 @@ const PERIODS_S: [u64; 3] = [60, 3_600, 86_400];
 /// The rows of Apache's `ConsumeStats`, and their sums.
 #[derive(Default)]
 struct ConsumeStats {
-    rows: Vec<(Value, Value)>,
+    rows: Vec<String>,
     backlog: u64,
     in_flight: u64,
     per_second: f64,
@@ -39,13 +39,13 @@ pub(super) async fn topic(call: Call) -> Response {
         let max = call.broker.locate(&topic, queue, LocateBy::End).await?;
         let last_ms = time_before(&call, &topic, queue, max).await?;
         let row = json!({"minOffset": min, "maxOffset": max, "lastUpdateTimestamp": last_ms});
-        rows.push((message_queue(&call, topic.name(), queue), row));
+        rows.push(json::entry(&message_queue(&call, topic.name(), queue), row));
     }
     let per_second = match call.is_deputy(&topic) {
         true => 0.0,
         false => call.broker.stored_within(&topic, &call.broker.spans(&topic).await?, 60).await? as f64 / 60.0,
     };
-    respond(format_args!(r#"{{"offsetTable":{},"topicPutTps":{per_second:.2}}}"#, json::map(rows)))
+    respond(format_args!(r#"{{"offsetTable":{{{}}},"topicPutTps":{per_second:.2}}}"#, rows.join(",")))
 }
 
 pub(super) async fn group(call: Call) -> Response {
@@ -98,15 +98,16 @@ pub(super) async fn time_spans(call: Call) -> Response {
         let last_ms = time_before(&call, &topic, queue, max).await?;
         let consumed_ms = time_before(&call, &topic, queue, consumed).await?;
         let waiting_ms = broker.store_ms(&topic, queue, consumed).await?;
-        spans.push(json!({
+        let span = json!({
             "messageQueue": message_queue(&call, topic.name(), queue),
             "minTimeStamp": first_ms.unwrap_or(-1),
             "maxTimeStamp": last_ms,
             "consumeTimeStamp": consumed_ms,
             "delayTime": waiting_ms.map_or(0, |since_ms| (broker.now().wall_ms as i64).saturating_sub(since_ms)),
-        }));
+        });
+        spans.push(span.to_string());
     }
-    respond(json!({"consumeTimeSpanSet": spans}))
+    respond(format_args!(r#"{{"consumeTimeSpanSet":[{}]}}"#, spans.join(",")))
 }
 
 /// Answers for the names of Apache's `Stats` that mqadmin, the dashboard and the exporter ask for.
@@ -219,14 +220,14 @@ impl ConsumeStats {
             "pullOffset": progress.saturating_add(in_flight),
             "lastTimestamp": last_ms,
         });
-        self.rows.push((message_queue(call, topic.name(), queue), row));
+        self.rows.push(json::entry(&message_queue(call, topic.name(), queue), row));
         self.backlog += end.saturating_sub(progress);
         self.in_flight += in_flight;
         Ok(())
     }
 
     fn into_text(self) -> String {
-        format!(r#"{{"offsetTable":{},"consumeTps":{:.2}}}"#, json::map(self.rows), self.per_second)
+        format!(r#"{{"offsetTable":{{{}}},"consumeTps":{:.2}}}"#, self.rows.join(","), self.per_second)
     }
 }
 

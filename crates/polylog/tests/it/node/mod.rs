@@ -20,6 +20,7 @@ mod owners;
 mod quotas;
 pub mod rights;
 mod samples;
+mod shares;
 mod sites;
 mod sql_worker;
 mod tiered;

@@ -14,7 +14,7 @@ use std::time::Instant;
 const SERVER_METHODS: &str = "connection.start connection.secure connection.tune connection.blocked \
     connection.unblocked basic.return basic.deliver basic.get-empty";
 
-fn samples_of(wire: Wire) -> Vec<Sample> {
+pub fn samples_of(wire: Wire) -> Vec<Sample> {
     samples::sections().into_iter().flat_map(|section| section.samples).filter(|sample| sample.wire == wire).collect()
 }
 
@@ -97,10 +97,43 @@ fn every_path_of_the_management_api_has_a_sample() {
     assert!(arm_total > 40, "the test no longer finds the patterns");
 }
 
-fn start() -> (TestDir, Node, Listeners) {
+/// These routers have no table either. Each names its paths in the arms of a `match`, or in whole path literals.
+#[test]
+fn every_path_of_the_console_the_registry_and_the_catalog_has_a_sample() {
+    let read = |path: &str| std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let samples = samples_of(Wire::Http);
+    let routers = [
+        ("console", "console/src/pages/mod.rs", "match view.page() {"),
+        ("console", "console/src/lib.rs", "match (view.page(), "),
+        ("registry", "admin-http/src/registry/paths.rs", "let value = match ("),
+        ("iceberg", "admin-http/src/iceberg.rs", "let response = match names"),
+    ];
+    for (verb, file, start) in routers {
+        let source = read(file);
+        let arms = source.split_once(start).expect(file).1.split("\n    }").next().unwrap();
+        let patterns = arms.lines().filter_map(|line| Some(line.trim().split_once(" =>")?.0));
+        for pattern in patterns {
+            // The first of several alternatives stands for all.
+            let words =
+                || pattern.split(" | ").next().unwrap().split('"').skip(1).step_by(2).flat_map(|it| it.split('/'));
+            let fits = |text: &str| words().all(|word| text.split([' ', '/', '?']).any(|part| part == word));
+            assert!(samples.iter().any(|it| it.verb() == verb && fits(it.text)), "no row {verb} fits {pattern}");
+        }
+    }
+    let logins = read("admin-http/src/console/mod.rs");
+    let paths = logins.split("\"/console/").skip(1).map(|rest| rest.split(['"', '{']).next().unwrap());
+    assert_sampled(Wire::Http, paths.map(|path| ("console", format!("/console/{path} "))));
+
+    // `/v1`, the console, the registry, the catalog, the front page, and the heads' own APIs.
+    let server = read("admin-http/src/server.rs");
+    let router_count = 1 + server.matches(".merge(").count() + server.matches(".route(").count();
+    assert_eq!(router_count, 6, "a new router needs rows, and a test that finds its paths");
+}
+
+pub fn start(settings: &[(&str, &str)]) -> (TestDir, Node, Listeners) {
     let dir = TestDir::new();
     // RabbitMQ's API answers a missing right like a failed login.
-    let node = Node::start_with(&dir.data(), &[("POLYLOG_AUTH_FAILURE_DELAY_MS", "0")]);
+    let node = Node::start_with(&dir.data(), &[&[("POLYLOG_AUTH_FAILURE_DELAY_MS", "0")], settings].concat());
     let address = |protocol: &str| node.ready[protocol][0]["address"].as_str().unwrap().parse().unwrap();
     let rocketmq = address("rocketmq");
     let mqtt = address("mqtt");
@@ -111,7 +144,7 @@ fn start() -> (TestDir, Node, Listeners) {
 
 #[test]
 fn every_endpoint_has_a_sample() {
-    let (_dir, node, _) = start();
+    let (_dir, node, _) = start(&[]);
     let document: Value = rig::http::fetch(Some(node.http), "GET /v1/openapi.json", "").unwrap().parse().unwrap();
     let endpoints = document["paths"].as_object().unwrap().iter().flat_map(|(path, methods)| {
         methods.as_object().unwrap().iter().map(move |(method, operation)| {
@@ -125,7 +158,7 @@ fn every_endpoint_has_a_sample() {
 /// A sample that the broker cannot parse would attack nothing.
 #[test]
 fn the_broker_understands_every_sample() {
-    let (_dir, _node, listeners) = start();
+    let (_dir, _node, listeners) = start(&[]);
     listeners.add_user(OWNER).unwrap();
     let mut sections = samples::sections();
     sections.sort_by_key(|section| section.name.ends_with("deletions"));

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One client cannot take what all clients share: the HTTP listeners, and the memory for working sets.
+
+use super::samples::{samples_of, start};
+use crate::support::process::LONG;
+use rig::samples::{Client, Listeners, OWNER, Objects, Size, Template, Wire};
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+/// Sends a GET request, which must be served before any stalled request has timed out.
+fn assert_served(address: SocketAddr, path: &str, authorization: &str, beside: &str) {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(8))).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {authorization}\r\n\r\n").unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap_or_else(|error| panic!("{path} beside {beside}: {error}"));
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200", "{path} beside {beside}");
+}
+
+#[test]
+fn unfinished_requests_to_any_router_keep_nobody_else_out() {
+    let (dir, node, listeners) = start(&[]);
+    listeners.add_user(OWNER).unwrap();
+    let objects = Objects::create(&listeners, "console", Size::Smallest).unwrap();
+    let token = std::fs::read_to_string(dir.data().join("operator.token")).unwrap();
+    let operator = format!("Bearer {}", token.split_whitespace().nth(1).unwrap());
+    let samples = samples_of(Wire::Http);
+    for (name, user, http) in [
+        ("console:look", None, node.http),
+        ("console:action", Some(OWNER), node.http),
+        ("alter_topic", Some(OWNER), node.http),
+        ("api-definitions:import", Some(OWNER), node.http),
+        ("registry:look-up", Some(OWNER), node.http),
+        ("registry:look-up", Some(OWNER), listeners.rocketmq),
+    ] {
+        let sample = samples.iter().find(|sample| sample.name == name).unwrap();
+        let request = objects.template(Wire::Http, sample.text).request(user, Size::Smallest, 0);
+        let stall = |_| {
+            let mut client = Client::open(&Listeners { http, ..listeners }, Wire::Http, [127, 0, 1, 1].into()).unwrap();
+            client.push(&request);
+            client.write(request.bytes() - 1).unwrap();
+            client
+        };
+        let _stalled: Vec<Client> = (0..400).map(stall).collect();
+        assert_served(listeners.rocketmq, "/subjects", rig::http::GUEST, name);
+        assert_served(node.http, "/v1/topics", &operator, name);
+        for path in ["/v1/topics", "/api/whoami", "/registry/subjects", "/metrics", "/readyz"] {
+            assert_served(node.http, path, rig::http::GUEST, name);
+        }
+    }
+}
+
+/// A row for each queue would exceed the memory for sessions, so no answer may have such rows.
+#[test]
+fn a_small_request_about_a_wide_topic_pays_for_its_working_set() {
+    const QUEUE_COUNT: usize = 12_000;
+    let (_dir, node, listeners) = start(&[("POLYLOG_MEMORY_SESSION_BYTES_MAX", "1MiB")]);
+    listeners.add_user(OWNER).unwrap();
+    let rule = r#"{"user": "own", "effect": "allow", "action": "describe", "resource": "namespace"}"#;
+    rig::http::call(Some(node.http), "POST /v1/rules", rule).unwrap();
+    let call = |wire, text: &str| {
+        let until = Instant::now() + LONG;
+        let mut client = Client::log_in(&listeners, wire, Ipv4Addr::LOCALHOST, OWNER, until).unwrap();
+        client.call(&Template::new(wire, text).request(Some(OWNER), Size::Smallest, 0), until)
+    };
+    let create = format!("17 topic=own-wide readQueueNums={QUEUE_COUNT} writeQueueNums={QUEUE_COUNT} perm=6");
+    for text in [&create, r#"200 {"groupName":"own-progress"}"#, "15 topic=own-wide consumerGroup=own-progress"] {
+        call(Wire::Remoting, text).unwrap().served().unwrap();
+    }
+    let mut unpaid = Vec::new();
+    for sample in [Wire::Remoting, Wire::Grpc, Wire::Kafka].into_iter().flat_map(samples_of) {
+        let name = sample.name.to_lowercase();
+        let is_wide = name.ends_with(":all") || ["own-wide", "own-progress"].iter().any(|it| sample.text.contains(it));
+        if is_wide && !name.ends_with(":waiting") && !name.contains("delete") {
+            // Kafka refuses by closing the connection. An assignment lists its partitions in four bytes each.
+            if call(sample.wire, sample.text).is_ok_and(|answer| answer.bytes.len() > 8 * QUEUE_COUNT) {
+                unpaid.push(sample.name);
+            }
+        }
+    }
+    assert_eq!(unpaid, [""; 0]);
+    let refusal = call(Wire::Remoting, "208 topic=own-wide consumerGroup=own-progress").unwrap();
+    assert!(refusal.to_string().contains("the broker is at a limit"), "{refusal}");
+    call(Wire::Remoting, "29 topic=own-wide timestamp=1").unwrap().served().unwrap();
+}
