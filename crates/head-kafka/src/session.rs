@@ -42,6 +42,13 @@ const LINGER_MS: u64 = 100;
 const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 /// The state and the part of the response that one item of a request causes.
 const ITEM_BYTES: usize = 128;
+/// The command, the reply and the part of the response for one partition of a Produce request. The shard's admission
+/// counts only the records, which can be a tenth of that.
+const PUBLISH_BYTES: usize = 768;
+/// The first items of a Produce request are free, so an ordinary producer never touches the shared budget.
+const FREE_PUBLISH_COUNT: usize = 256;
+/// A larger queue of commands is freed once it is empty. Nobody pays for that queue after its request has ended.
+const KEPT_COMMANDS_MAX: usize = 1024;
 /// A request below this size is free, so heartbeats and small commits pass even when the memory is full.
 const FREE_BYTES_MAX: usize = 2048;
 
@@ -68,6 +75,8 @@ pub struct Session {
     /// Length of the started prefix of `queue`.
     started: usize,
     queue_bytes: usize,
+    /// The working set of wide Produce requests. It counts as request memory, where a producer waits and is not closed.
+    publish_bytes: usize,
     /// Pays for the requests in `queue`.
     charge: Charge,
     throttled_until_us: u64,
@@ -92,6 +101,8 @@ struct Queued {
     bytes: usize,
     /// The request's part of the session's charge.
     charged_bytes: usize,
+    /// The request's part of the session's `publish_bytes`.
+    publish_bytes: usize,
     arrived_us: u64,
     state: State,
 }
@@ -226,6 +237,9 @@ impl contract::Session for Session {
 
     fn poll_command(&mut self) -> Option<Submission> {
         let (shard, request_id, command, sender) = self.commands.pop_front()?;
+        if self.commands.capacity() > KEPT_COMMANDS_MAX && self.commands.is_empty() {
+            self.commands = VecDeque::new();
+        }
         match &command {
             Command::Publish(publish) => self.client_stats.count(publish.batch.header()),
             Command::PublishIf { publish, .. } => self.client_stats.count(publish.batch.header()),
@@ -285,6 +299,10 @@ impl contract::Session for Session {
         }
     }
 
+    fn arriving_bytes(&self) -> usize {
+        self.publish_bytes
+    }
+
     fn waits_for_others(&self) -> bool {
         // These two responses depend on other group members, and so have no fixed deadline.
         self.queue.iter().take(self.started).any(|queued| {
@@ -324,6 +342,7 @@ impl Session {
             front: 0,
             started: 0,
             queue_bytes: 0,
+            publish_bytes: 0,
             commands: VecDeque::new(),
             output: Output::default(),
             served: VecDeque::new(),
@@ -450,6 +469,9 @@ impl Session {
             // The protocol has no error code that fits every request. Clients reconnect and retry.
             return self.close(format!("{key:?}: the memory for sessions is full (memory.session_bytes_max)"));
         }
+        let publish_count = if key == ApiKey::Produce { request.named() } else { 0 };
+        let publish_bytes = publish_count.saturating_sub(FREE_PUBLISH_COUNT) * PUBLISH_BYTES;
+        self.publish_bytes += publish_bytes;
         self.queue_bytes += bytes;
         self.queue.push_back(Queued {
             key,
@@ -457,6 +479,7 @@ impl Session {
             correlation_id,
             bytes,
             charged_bytes,
+            publish_bytes,
             arrived_us: now.mono_us,
             state: State::Waiting(request, client_id),
         });
@@ -469,7 +492,7 @@ impl Session {
             Request::Produce(_) | Request::Fetch(_) if bytes <= FREE_BYTES_MAX || may_wait_long() => bytes,
             // The shard's admission bounds running publishes, and a running fetch pays through `fetch_session.rs`.
             Request::Produce(_) | Request::Fetch(_) => 0,
-            _ => bytes + (request.named() + request.implied(catalog, contract::Session::ctx(self))) * ITEM_BYTES,
+            _ => bytes + request.working_items(catalog, &self.ctx) * ITEM_BYTES,
         };
         if bytes <= FREE_BYTES_MAX { 0 } else { bytes }
     }
@@ -491,9 +514,11 @@ impl Session {
     /// Moves finished responses to the output and starts waiting requests.
     fn advance(&mut self, now: Now, catalog: &Catalog) {
         loop {
-            while let Some(Queued { state: State::Answered(frame), bytes, charged_bytes, .. }) = self.queue.front_mut()
+            while let Some(Queued { state: State::Answered(frame), bytes, charged_bytes, publish_bytes, .. }) =
+                self.queue.front_mut()
             {
                 self.queue_bytes -= *bytes;
+                self.publish_bytes -= *publish_bytes;
                 self.charge.shrink(*charged_bytes);
                 if let Some(frame) = frame.take() {
                     self.output.push(frame);

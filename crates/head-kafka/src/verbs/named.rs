@@ -36,20 +36,19 @@ impl Request {
         Ok(())
     }
 
-    /// The number of partitions that the request works on without naming them. Metadata and Fetch pay for theirs when
-    /// they run, and the reports of groups take fetch memory.
-    pub fn implied(&self, catalog: &Catalog, who: &Ctx) -> usize {
-        match self {
-            Request::DescribeLogDirs(request) if request.topics.is_none() => {
-                // Unchecked: only the count leaves this function, and the verb checks the right on the cluster.
-                map::topics(catalog, &who.as_system()).map(|topic| topic.partitions.len()).sum()
-            }
-            _ => 0,
-        }
-    }
-
     /// The number of items, including nested items.
     pub fn named(&self) -> usize {
+        self.count_items(&|| 0)
+    }
+
+    /// Like [`Request::named`], with the partitions for which an absent list stands. Metadata and Fetch pay for theirs
+    /// when they run, and the reports of groups take fetch memory.
+    pub fn working_items(&self, catalog: &Catalog, who: &Ctx) -> usize {
+        // Unchecked: only the count leaves this function, and each verb checks its own rights.
+        self.count_items(&|| map::topics(catalog, &who.as_system()).map(|topic| topic.partitions.len()).sum())
+    }
+
+    fn count_items(&self, all_partitions: &dyn Fn() -> usize) -> usize {
         match self {
             Request::ApiVersions(_)
             | Request::DescribeCluster(_)
@@ -96,9 +95,10 @@ impl Request {
                 with(&request.resources, |resource| resource.configuration_keys.as_ref().map_or(0, Vec::len))
             }
             Request::DescribeGroups(request) => request.groups.len(),
-            Request::DescribeLogDirs(request) => {
-                request.topics.as_ref().map_or(0, |topics| with(topics, |topic| topic.partitions.len()))
-            }
+            Request::DescribeLogDirs(request) => request
+                .topics
+                .as_ref()
+                .map_or_else(all_partitions, |topics| with(topics, |topic| topic.partitions.len())),
             Request::DescribeProducers(request) => with(&request.topics, |topic| topic.partition_indexes.len()),
             Request::DescribeQuorum(request) => with(&request.topics, |topic| topic.partitions.len()),
             Request::DescribeTopicPartitions(request) => request.topics.len(),

@@ -52,6 +52,8 @@ use tokio::time::Sleep;
 /// Initial read size. The size doubles up to `READ_BYTES_MAX` while reads fill the buffer.
 const READ_BYTES_MIN: usize = 16 * 1024;
 const READ_BYTES_MAX: usize = 512 * 1024;
+/// A larger vector of mail is freed after use. One request can get 100,000 replies, and nobody pays for their space.
+const KEPT_MAIL_MAX: usize = 1024;
 /// Buffers per `writev`.
 const CHUNKS_MAX: usize = 64;
 /// Bytes to write before yielding. The socket would accept 4 MiB, but that copy delays other requests by over a
@@ -397,7 +399,7 @@ impl<S: Stream> Connection<S> {
                 self.deliver(now, &catalog, mail);
             }
         }
-        if !S::IS_MOSTLY_IDLE {
+        if !S::IS_MOSTLY_IDLE && arrived.capacity() <= KEPT_MAIL_MAX {
             self.mail = arrived;
         }
     }
