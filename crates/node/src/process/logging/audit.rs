@@ -26,6 +26,10 @@ const TEXT_BYTES_MAX: usize = 2_048;
 const DISTINCT_MAX: usize = 1_000;
 /// The part of [`DISTINCT_MAX`] that one address can use.
 const ADDRESS_DISTINCT_MAX: usize = 200;
+/// After this many equal entries in a row, the further ones are counted in one entry.
+const EQUAL_IN_A_ROW_MAX: u32 = 10;
+/// An entry that counts events names their different objects up to about this size.
+const OBJECTS_BYTES_MAX: usize = 512;
 
 /// The entries are global because the subscriber is global.
 pub static WAITING: Waiting =
@@ -49,8 +53,10 @@ struct State {
     /// The number of keys in `repeats` by kind and address. `None` stands for all addresses.
     distinct: BTreeMap<(String, Option<String>), usize>,
     shares: AuditShares,
-    /// For each kind and user, the entry that counts the events of this window beyond a share.
-    excess: BTreeMap<(String, Option<String>), AuditEntry>,
+    /// The latest entry of this window without its times, and the number of such entries in a row.
+    latest: Option<(AuditEntry, u32)>,
+    /// The entries that count this window's further events. The key has only the fields that those events share.
+    excess: BTreeMap<AuditEntry, AuditEntry>,
 }
 
 /// The fields of one event.
@@ -124,6 +130,7 @@ impl Waiting {
             std::mem::take(&mut state.repeats).into_values().flatten().for_each(|entry| state.push_within_share(entry));
             std::mem::take(&mut state.excess).into_values().for_each(|entry| state.push(entry));
             state.shares.end_minute();
+            state.latest = None;
         });
     }
 
@@ -200,6 +207,7 @@ impl State {
             repeats: BTreeMap::new(),
             distinct: BTreeMap::new(),
             shares: AuditShares::new(u64::MAX),
+            latest: None,
             excess: BTreeMap::new(),
         }
     }
@@ -234,26 +242,44 @@ impl State {
         has_capacity
     }
 
-    /// Beyond its owner's share, an event is only counted. The process log still has the event's line.
     fn push_within_share(&mut self, entry: AuditEntry) {
+        let timeless = AuditEntry { at_ms: 0, first_at_ms: 0, ..entry.clone() };
+        let equal_count = self.latest.take().filter(|(latest, _)| *latest == timeless).map_or(0, |(_, count)| count);
+        self.latest = Some((timeless, equal_count.saturating_add(1)));
         // An entry without a client already counts the events of many clients, and a window has only a few of them.
         let has_client = entry.user.is_some() || entry.address.is_some();
-        if !has_client || self.shares.take(&entry, weight(&entry) as u64) {
-            return self.push(entry);
+        if !has_client || (equal_count < EQUAL_IN_A_ROW_MAX && self.shares.take(&entry, weight(&entry) as u64)) {
+            self.push(entry);
+        } else {
+            self.count_excess(entry);
         }
+    }
+
+    /// Each user, verb and type of object gets one entry in a window, so a flood of purges cannot hide a deletion.
+    /// Verb and type are the first words of action and object, which the broker chooses and a client cannot vary.
+    fn count_excess(&mut self, entry: AuditEntry) {
+        let first_word = |text: &str| text.chars().take_while(char::is_ascii_alphabetic).collect::<String>();
         let AuditEntry { kind, user, result, first_at_ms, .. } = entry;
+        let mut key = AuditEntry { kind, result, action: "refused".to_owned(), ..AuditEntry::default() };
         // A refusal can name any user, and each name would make another entry.
-        let user = user.filter(|_| kind != "refusal");
-        let excess = self.excess.entry((kind.clone(), user.clone())).or_insert_with(|| AuditEntry {
-            kind,
-            user,
-            result,
+        if key.kind != "refusal" {
+            key = AuditEntry { user, action: first_word(&entry.action), object: first_word(&entry.object), ..key };
+        }
+        let excess = self.excess.entry(key).or_insert_with_key(|key| AuditEntry {
+            action: format!("{}: repeats, or events beyond the client's share of the audit log", key.action),
+            object: entry.object.clone(),
+            namespace: entry.namespace.clone(),
             first_at_ms,
-            action: "further events beyond the client's share of the audit log".to_owned(),
-            object: "many objects".to_owned(),
-            setting: Some("audit.bytes_max".to_owned()),
-            ..AuditEntry::default()
+            ..key.clone()
         });
+        excess.namespace.take_if(|namespace| Some(&*namespace) != entry.namespace.as_ref());
+        if !excess.object.split("; ").any(|known| known == entry.object) {
+            if excess.object.len() < OBJECTS_BYTES_MAX {
+                excess.object.extend(["; ", &entry.object]);
+            } else if !excess.object.ends_with("; ...") {
+                excess.object += "; ...";
+            }
+        }
         (excess.at_ms, excess.count) = (excess.at_ms.max(entry.at_ms), excess.count + entry.count);
     }
 
@@ -286,6 +312,25 @@ fn weight(entry: &AuditEntry) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeats_become_one_entry_and_a_flood_hides_no_other_action() {
+        let waiting = Waiting { state: Mutex::new(State::new()), has_entries: false.into(), arrived: Notify::new() };
+        waiting.set_log_size(1 << 20);
+        let add = |action: &str, object: &str| {
+            let [kind, user, action, object] = ["change", "eve", action, object].map(str::to_owned);
+            let entry = AuditEntry { kind, user: Some(user), action, object, ..AuditEntry::default() };
+            waiting.change(|state| state.add(entry, 0));
+        };
+        (0..500).for_each(|_| add("purged", "queue a"));
+        waiting.end_window();
+        assert_eq!(waiting.take(usize::MAX).len(), EQUAL_IN_A_ROW_MAX as usize + 1);
+        (0..500).for_each(|number| add("deleted", &format!("queue {number}")));
+        ["topic orders", "topic cards"].into_iter().for_each(|topic| add("deleted", topic));
+        waiting.end_window();
+        let last = waiting.take(usize::MAX).pop().unwrap();
+        assert_eq!((&last.action[..7], &*last.object, last.count), ("deleted", "topic orders; topic cards", 2));
+    }
 
     #[test]
     fn a_flood_of_any_kind_takes_only_its_share_of_the_log_and_is_still_counted() {
