@@ -85,7 +85,7 @@ impl Default for Limits {
             spill_bytes_max: 10 << 30,
             query_ms_max: 300_000,
             sessions_max: 16,
-            jobs_max: 64,
+            jobs_max: 80,
         }
     }
 }

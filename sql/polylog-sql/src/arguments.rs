@@ -87,7 +87,7 @@ pub struct Remote {
     /// The most sessions [default: 16]
     #[arg(long, value_name = "COUNT")]
     sessions: Option<u32>,
-    /// The most jobs [default: 64]
+    /// The most jobs [default: 80]
     #[arg(long, value_name = "COUNT")]
     jobs: Option<u32>,
 }

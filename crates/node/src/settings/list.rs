@@ -148,7 +148,7 @@ contract::declare_settings! {
         "The worker cancels a query that runs for this long.";
     sql_sessions_max: u64 = "sql.sessions_max", Kind::Count { min: 1, max: 10_000 }, "16", None,
         "Open SQL sessions on this node. Each query over HTTP is one session. Further sessions are refused.";
-    sql_jobs_max: u64 = "sql.jobs_max", Kind::Count { min: 0, max: 10_000 }, "64", None,
+    sql_jobs_max: u64 = "sql.jobs_max", Kind::Count { min: 0, max: 10_000 }, "80", None,
         "SQL jobs on this node. Further jobs wait for another worker.";
 
     node_id: Option<u64> = "node.id", Kind::CountOrAuto { min: 0, max: 65_535 }, "auto", Some(("node-id", "N")),
