@@ -21,6 +21,8 @@ use std::cell::OnceCell;
 pub const HOPS: &str = "hops";
 /// The extension that bounds the copies of an event: see [`model::fanout`].
 pub const FANOUT: &str = "fanout";
+/// The first header of a webhook's stored reply.
+pub const REPLY: &str = "reply";
 /// The `type` of a record that is no CloudEvent.
 pub const PLAIN_TYPE: &str = "polylog.message";
 /// Patterns see no later header of a record.

@@ -21,7 +21,6 @@ use model::shares::Usage;
 use model::{NamespaceId, Now, TopicId};
 use sql_api::NO_WORKER;
 use sql_api::job::{Definition, Kind, Object, State};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The coordinator's number, as stored.
@@ -111,35 +110,12 @@ impl SqlJobs {
                 }
             }
         }
-        self.check_circles(key, &fixed.definition)?;
         let pair = key.fix(fixed);
         let bound = Bound { setting: "SQL objects", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
         let bytes = store::memory_bytes(&pair.key, pair.value.as_deref().unwrap_or_default());
         let capacity = capacity.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
         capacity.map_err(|full| Refusal::Full(full.to_string()))?;
         Ok([pair, key.control(&JobControl { id, ..JobControl::default() })])
-    }
-
-    /// Refuses a job whose output leads back to its input. A row carries no count of hops, so such jobs would copy one
-    /// record until the disk is full.
-    fn check_circles(&self, key: &Key, new: &Definition) -> Result<(), Refusal> {
-        let mut readers = BTreeMap::<&String, Vec<_>>::new();
-        for (key, entry) in self.store.within(key.namespace) {
-            for input in &entry.fixed.definition.inputs {
-                readers.entry(input).or_default().push((key, &entry.fixed.definition));
-            }
-        }
-        let mut open = vec![(key, new)];
-        while let Some((key, job)) = open.pop() {
-            for topic in written(key, job).into_iter().flatten() {
-                if new.inputs.contains(&topic) {
-                    let text = format!("the job's output leads back to its input {topic:?}, which forms a circle");
-                    return Err(Refusal::Full(text));
-                }
-                open.extend(readers.remove(&topic).into_iter().flatten());
-            }
-        }
-        Ok(())
     }
 
     fn control(&mut self, key: &Key, id: u64, verb: Verb) -> Result<Vec<KvPair>, Refusal> {

@@ -176,22 +176,6 @@ fn one_user_cannot_take_all_jobs_of_a_worker() {
 }
 
 #[test]
-fn a_job_that_closes_a_circle_is_refused() {
-    let mut home_shard = HomeShard::new();
-    home_shard.sinks(&["p"]);
-    let mut create = |name: &str, input: &str, output| {
-        let mut job = fixed(Kind::Sink, output, "ann");
-        job.definition.inputs = vec![input.to_owned()];
-        format!("{:?}", home_shard.create(name, job))
-    };
-    assert_eq!(create("q", "p", "q"), "Done");
-    for input in ["p", "q", "q.errors", "r.errors"] {
-        assert!(create("r", input, "in").contains("forms a circle"), "{input}");
-    }
-    assert_eq!(create("r", "in", "q"), "Done");
-}
-
-#[test]
 fn jobs_stay_through_a_restart_and_a_pause_of_the_broker_and_nothing_is_written() {
     let (mut home_shard, mut a, mut b) = busy_home_shard();
     let before = (home_shard.objects(), home_shard.pair_count);

@@ -11,6 +11,7 @@ use super::{Admin, AdminError, Result, Right, Scope, queues, registry, topics};
 use kernel::api::system;
 use kernel::auth::{Action, Principal, Resource};
 use kernel::telemetry::trace::Target;
+use model::shares::{SharedLimit, Usage};
 use model::{ConnectionId, NamespaceId, PartitionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ pub const GAP_KEY: &str = "gap";
 const DURATION_MS_DEFAULT: u64 = 10 * 60_000;
 const DURATION_MS_MAX: u64 = 60 * 60_000;
 /// A namespace runs at most this many traces. A further start is a conflict.
-const RUNNING_MAX: usize = 16;
+const RUNNING_MAX: SharedLimit = SharedLimit::new(16);
 /// An answer names only the newest gaps.
 const GAPS_MAX: usize = 20;
 /// Gaps with a shorter pause between them are one gap.
@@ -271,16 +272,22 @@ impl Admin {
 
     async fn set_trace(&self, namespace: &str, target: &Target, until_ms: Option<u64>) -> Result<()> {
         let now_ms = self.host.now().wall_ms;
+        // A trace stores no owner, so a user holds the traces that it could have started, and that it can also stop.
+        let scope = if self.has(Right::Administer) { None } else { Some(self.enter(namespace)?) };
+        let is_own = |target: &Target| match (target, &scope) {
+            (Target::Queue(name), Some(scope)) => scope.ctx.allows(queue(scope, name), Action::Read),
+            _ => false,
+        };
         let edit = |settings: &mut kernel::auth::entries::Settings| {
             let ended: Vec<_> =
                 Target::all(settings).filter(|(other, end)| *end <= now_ms || other == target).collect();
             for (target, _) in ended {
                 settings.remove(&target.setting());
             }
-            settings.extend(until_ms.map(|until_ms| (target.setting(), until_ms.to_string().into())));
-            // No shares: a trace has no owner, ends within an hour, and an administrator can stop it.
-            if Target::all(settings).count() > RUNNING_MAX {
-                return Err(AdminError::conflict(format!("a namespace runs at most {RUNNING_MAX} traces")));
+            if let Some(until_ms) = until_ms {
+                let usage = Usage::count(Target::all(settings).map(|(other, _)| is_own(&other)), true);
+                RUNNING_MAX.check(usage, "traces of a namespace").map_err(AdminError::conflict)?;
+                settings.insert(target.setting(), until_ms.to_string().into());
             }
             Ok(())
         };

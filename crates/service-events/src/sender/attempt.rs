@@ -15,7 +15,9 @@ use contract::service::{HttpResponse, Outcome};
 use contract::tasks::{Asked, Shared, Task};
 use kernel::api::lease::{QUEUE_GROUP, ReceiptError, Resolution, Resolve};
 use kernel::{Command, Reply};
+use model::fanout;
 use model::random::Random;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// After a 410 the endpoint gets no request for this long, in which the pause arrives. If the pause has failed, the
@@ -81,6 +83,19 @@ pub async fn store_dead_letter(task: Task, state: Shared<State>, dead: DeadLette
     }
 }
 
+/// A reply reaches the queues that are bound to its topic unchanged, so nobody has counted those copies. Assume that
+/// every replying webhook of the namespace has one. As for triggers, the owners divide the budget first.
+fn possible_copies(state: &State, own: &Endpoint) -> usize {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (_, hook) in state.hooks.iter().filter(|((namespace, _), _)| *namespace == own.namespace) {
+        let hook = hook.lock();
+        if hook.endpoint.webhook.reply_topic.is_some() {
+            *counts.entry(hook.endpoint.owner.user.clone()).or_default() += 1;
+        }
+    }
+    counts.len() * counts.get(&own.owner.user).unwrap_or(&1)
+}
+
 impl Answered {
     /// Publishes the events of a successful response to the reply topic, with the owner's rights.
     ///
@@ -90,7 +105,8 @@ impl Answered {
         let Call { endpoint, meta, .. } = &self.call;
         let Some(name) = &endpoint.webhook.reply_topic else { return Ok(Vec::new()) };
         let now = self.task.now();
-        let records = verdict::replies(&response, meta.hops, meta.fanout, now.wall_ms)?;
+        let copy_count = if meta.is_reply { possible_copies(&state.lock(), endpoint) } else { 1 };
+        let records = verdict::replies(&response, meta.hops, fanout::times(meta.fanout, copy_count), now.wall_ms)?;
         if records.is_empty() {
             return Ok(Vec::new());
         }

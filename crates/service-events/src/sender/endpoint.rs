@@ -8,6 +8,7 @@
 //! - A record keeps its id through retries, restarts and redrives. Records with the same id have the same content.
 
 use crate::definitions::{Kind, Mode, Owner, Sealed, Secrets, Webhook};
+use crate::event::REPLY;
 use crate::event::{Event, Position};
 use crate::requests::ActiveWebhook;
 use crate::signature::{self, Key};
@@ -52,6 +53,8 @@ pub struct EventMeta {
     pub first_offset: u64,
     pub hops: u32,
     pub fanout: u32,
+    /// The event is a webhook's reply, and has passed no trigger since.
+    pub is_reply: bool,
 }
 
 /// Why the sender has given a record up.
@@ -120,7 +123,11 @@ impl Endpoint {
         let id = format!("msg_{}", base64::write_id(&digest.finalize()[..18]));
         let event_id = event.attribute("id").unwrap_or_default();
         let event_id = event_id[..event_id.floor_char_boundary(EVENT_ID_BYTES_MAX)].to_owned();
-        Some((EventMeta { id, event_id, first_offset: offset, hops: event.hops(), fanout: event.fanout() }, event))
+        let is_reply = record.headers().next().is_some_and(|(name, _)| name == REPLY.as_bytes());
+        Some((
+            EventMeta { id, event_id, first_offset: offset, hops: event.hops(), fanout: event.fanout(), is_reply },
+            event,
+        ))
     }
 
     /// # Errors

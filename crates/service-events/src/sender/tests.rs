@@ -475,3 +475,10 @@ fn memory_bounds_the_requests_and_a_stop_returns_every_lease() {
     let count = |last: Submission| if let Command::Resolve(it) = last.command { it.receipts().count() } else { 0 };
     assert_eq!((rig.sender.handle_end().into_iter().map(count).sum::<usize>(), memory.used_bytes()), (16, 0));
 }
+
+#[test]
+fn a_reply_to_a_reply_counts_the_other_replying_webhooks() {
+    let mut rig = Rig::new(["a", "b"].map(|name| Webhook { reply_topic: Some("replies".into()), ..webhook(name) }));
+    let record = rig.record(&[("reply", ""), ("ce_hops", "3"), ("ce_fanout", "5001")]);
+    assert!(letter_headers(&rig.attempt(record, answer(200, &REPLY)).1.unwrap())["webhook-error"].contains("multiply"));
+}

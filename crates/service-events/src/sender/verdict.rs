@@ -6,7 +6,7 @@
 //! Source: RFC 9110, section 10.2.3 (`Retry-After`); the data plane contract of Knative Eventing (replies).
 
 use crate::definitions::{HOPS_MAX, ORIGIN};
-use crate::event::{FANOUT, HOPS};
+use crate::event::{FANOUT, HOPS, REPLY};
 use bytes::Bytes;
 use chrono::DateTime;
 use contract::service::{ANSWER_BYTES_MAX, HttpResponse, Outcome};
@@ -142,7 +142,7 @@ fn record_of(mut event: CloudEvent<'_>, hops: u32, fanout: u32, now_ms: u64) -> 
     let owned = |name| event.attribute(name).map(|text| Bytes::copy_from_slice(text.as_bytes()));
     let subject = owned("type").filter(|text| text.len() <= SUBJECT_BYTES_MAX).map(|text| ("subject".into(), text));
     // Every head skips the first header of another origin's record, so that place must hold no attribute.
-    let headers = [("reply".into(), Bytes::new())].into_iter().chain(subject).chain(event.stored_headers());
+    let headers = [(REPLY.into(), Bytes::new())].into_iter().chain(subject).chain(event.stored_headers());
     Ok(NewRecord {
         timestamp_ms: now_ms as i64,
         key: owned(PARTITION_KEY),

@@ -44,7 +44,7 @@ pub(super) async fn ask<R: Request + Send>(scope: &Scope, request: R) -> Result<
 }
 
 /// Visits the triggers that the scope may see. Memory holds one chunk at a time.
-pub(super) async fn walk_triggers(scope: &Scope, mut visit: impl FnMut(TriggerStatus)) -> Result<()> {
+pub async fn walk_triggers(scope: &Scope, mut visit: impl FnMut(TriggerStatus)) -> Result<()> {
     let mut next = Some(None);
     while let Some(after) = next {
         let page = ask(scope, ListTriggers { after }).await?;

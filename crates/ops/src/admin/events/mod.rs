@@ -13,7 +13,7 @@
 //! Invariant: no answer, error or audit line holds a given secret, a header's value, or a URL's password or query.
 //! Must not know: how an event travels.
 
-mod home_shard;
+pub(super) mod home_shard;
 mod rows;
 pub mod shapes;
 mod targets;

@@ -47,6 +47,7 @@ impl Admin {
             let events = Trial::of(&trigger)?.with_newest(self, &scope, NEWEST_DEFAULT).await?;
             return Ok(SavedTrigger { created: false, events });
         }
+        crate::admin::circles::check_trigger(&scope, &trigger).await?;
         let targets: Vec<String> = trigger.targets.iter().map(|target| target.to.to_string()).collect();
         let route = format!("from topic {} to {}", trigger.topic, targets.join(", "));
         let ends = locate(&scope, &trigger.topic, LocateBy::End).await?;

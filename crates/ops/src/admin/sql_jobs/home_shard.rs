@@ -61,7 +61,7 @@ impl HomeShards {
     }
 }
 
-pub(super) async fn objects(scope: &Scope, request: &Request) -> Result<Vec<Shown>> {
+pub async fn objects(scope: &Scope, request: &Request) -> Result<Vec<Shown>> {
     match ask_as_broker(scope, request).await? {
         Answer::Objects(objects) => Ok(objects),
         other => Err(error_of(other)),

@@ -6,7 +6,7 @@
 //! `rights.rs` decides who may create, see and control an object. `workers.rs` takes heartbeats. `home_shard.rs` asks
 //! the coordinator of `service-sql`.
 
-mod home_shard;
+pub(super) mod home_shard;
 mod rights;
 mod workers;
 
@@ -114,6 +114,7 @@ impl Admin {
         let (author, scope) = self.author(namespace, user)?;
         check_definition(name, &definition)?;
         rights::check_creation(&scope, name, &definition)?;
+        super::circles::check_job(&scope, name, &definition).await?;
         let kind = definition.kind;
         author.store_sql_object(&scope, name, definition, None).await?;
         self.audit_sql(&scope, kind, name, "created");

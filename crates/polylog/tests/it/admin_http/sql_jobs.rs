@@ -298,3 +298,20 @@ fn every_node_serves_the_jobs_of_every_home_shard_and_a_moved_shard_restarts_not
     ok(&nodes[0], "DELETE namespaces/two");
     until(|| [a.beat(&nodes[0]), b.beat(&nodes[1])].concat() == ["p"]);
 }
+
+#[test]
+fn a_job_or_a_trigger_that_closes_a_circle_is_refused() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    let trigger =
+        |from: &str, to| format!("PUT triggers/{from} {}", json!({ "topic": from, "targets": [{ "topic": to }] }));
+    for request in ["PUT topics/in", "PUT topics/p", "PUT topics/q", &sink("p"), &trigger("p", "q")] {
+        ok(&node, request);
+    }
+    let jobs = ["p", "q", "p.errors", "r.errors"].map(|input| create("r", "sink", "in", input));
+    for request in jobs.into_iter().chain([trigger("p", "in"), trigger("q", "in")]) {
+        let (_, answer) = send(&node, &login("guest"), &request);
+        assert!(answer.to_string().contains("forms a circle"), "{request}: {answer}");
+    }
+    ok(&node, &create("r", "sink", "q", "in"));
+}

@@ -84,3 +84,19 @@ fn a_small_request_about_a_wide_topic_pays_for_its_working_set() {
     assert!(refusal.to_string().contains("the broker is at a limit"), "{refusal}");
     call(Wire::Remoting, "29 topic=own-wide timestamp=1").unwrap().served().unwrap();
 }
+
+#[test]
+fn one_user_cannot_take_all_traces_of_a_namespace() {
+    let (_dir, _node, listeners) = start(&[]);
+    let counts = ["eve", "ann"].map(|user| {
+        listeners.add_user(user).unwrap();
+        let mut client = Client::open(&listeners, Wire::Http, Ipv4Addr::LOCALHOST).unwrap();
+        let mut is_served = |text, number| {
+            let request = Template::new(Wire::Http, text).request(Some(user), Size::Smallest, number);
+            client.call(&request, Instant::now() + LONG).unwrap().is_served()
+        };
+        let requests = ["PUT /v1/queues/$u$n {}", "POST /v1/traces?queue=$u$n {}"];
+        (0..20).take_while(|number| requests.iter().all(|text| is_served(text, *number))).count()
+    });
+    assert_eq!(counts, [12, 3]);
+}
