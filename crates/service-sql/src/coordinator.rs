@@ -140,6 +140,7 @@ impl SqlJobs {
             job_count: worker.job_count,
             jobs_max: worker.jobs_max,
             keeps_tables: worker.keeps_tables,
+            sandboxed: worker.sandboxed,
         });
         workers.collect()
     }

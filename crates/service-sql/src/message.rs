@@ -101,6 +101,9 @@ pub struct Beat {
     pub jobs_elsewhere: u32,
     /// The worker reaches the place of the tables.
     pub keeps_tables: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox.
+    #[serde(default)]
+    pub sandboxed: bool,
     pub reports: Vec<Reported>,
 }
 
@@ -212,6 +215,9 @@ pub struct SeenWorker {
     pub job_count: u32,
     pub jobs_max: u32,
     pub keeps_tables: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox.
+    #[serde(default)]
+    pub sandboxed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

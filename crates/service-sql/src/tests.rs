@@ -40,7 +40,15 @@ fn owner(name: &str) -> Owner {
 
 fn worker(name: &str) -> Worker {
     let worker = WorkerId { name: name.to_owned(), user: None };
-    let beat = Beat { worker, instance: 1, jobs_max: 64, jobs_elsewhere: 0, keeps_tables: true, reports: Vec::new() };
+    let beat = Beat {
+        worker,
+        instance: 1,
+        jobs_max: 64,
+        jobs_elsewhere: 0,
+        keeps_tables: true,
+        sandboxed: true,
+        reports: Vec::new(),
+    };
     Worker { beat, jobs: BTreeMap::new() }
 }
 

@@ -33,6 +33,7 @@ pub(crate) struct Worker {
     /// The owner of each job in this home shard, after the latest heartbeat.
     pub owners: Vec<String>,
     pub keeps_tables: bool,
+    pub sandboxed: bool,
     /// The latest heartbeats, newest first.
     beats_us: [Option<u64>; WITNESS_BEATS],
     /// The instance that had this name before. Two live processes must not take the jobs from each other in turn.
@@ -94,7 +95,7 @@ impl Workers {
         };
         beats_us.rotate_right(1);
         beats_us[0] = Some(now_us);
-        let Beat { instance, jobs_max, jobs_elsewhere, keeps_tables, .. } = *beat;
+        let Beat { instance, jobs_max, jobs_elsewhere, keeps_tables, sandboxed, .. } = *beat;
         let worker = Worker {
             instance,
             jobs_max,
@@ -102,6 +103,7 @@ impl Workers {
             job_count: 0,
             owners: Vec::new(),
             keeps_tables,
+            sandboxed,
             beats_us,
             replaced,
         };

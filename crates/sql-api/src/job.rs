@@ -124,6 +124,9 @@ pub struct Heartbeat {
     pub jobs_max: u32,
     /// The worker reaches the broker's own folders, and so can keep tables there.
     pub is_local: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox.
+    #[serde(default)]
+    pub sandboxed: bool,
     /// The jobs that run, and the jobs that have ended since the last answered heartbeat.
     pub jobs: Vec<Report>,
 }

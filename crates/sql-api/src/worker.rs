@@ -119,4 +119,6 @@ pub struct Grant {
     pub token: Secret,
     /// The time from now until the token expires. A holder renews the token after a third of this time.
     pub lifetime_ms: u64,
+    /// The folder of the namespace's tables, `file:///…` or `s3://…`. The holder's sandbox opens no other tables.
+    pub tables_url: Option<String>,
 }

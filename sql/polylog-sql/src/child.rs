@@ -2,9 +2,10 @@
 //! The start of a child: the child limits itself, follows the front's orders, and takes its role.
 //!
 //! Owns: the limits of the process, and the renewal of its token. Must not know: SQL, the client's protocol.
-//! Invariant: the limits hold before the child reads a byte of its client.
+//! Invariant: the limits and the sandbox hold before the child reads a byte of its client.
 
 use crate::link::{self, News, Order, Role, Start};
+use crate::sandbox::Sandbox;
 use crate::session::{Front, Session};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, Signal};
 use sql_api::job::{End, Kind, Status};
@@ -36,6 +37,11 @@ fn serve() -> io::Result<()> {
     limit_this_process(start.limits.child_memory_bytes_max)?;
 
     let broker = Broker::new(&start.broker, Credentials::Token(start.grant.token.clone())).map_err(io::Error::other)?;
+    if let Err(error) = std::fs::create_dir(&start.scratch) {
+        tracing::warn!(%error, "this process has no folder for spill files");
+    }
+    // The broker's client has read its certificates, and no second thread exists yet.
+    sandbox_of(&start).enter().map_err(io::Error::other)?;
     let control = Mutex::new(control);
     let tell: Arc<dyn Fn(News) + Send + Sync> = Arc::new(move |news| {
         // A failed write means that the front has gone, which the reader of the orders notices too.
@@ -75,6 +81,21 @@ fn limit_this_process(memory_bytes_max: u64) -> io::Result<()> {
     }
     // A system that pipes core dumps to a program ignores the limit above. The flag also hides this memory from peers.
     Ok(rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+fn sandbox_of(start: &Start) -> Sandbox {
+    let mut sandbox = Sandbox { readable: Vec::new(), writable: vec![start.scratch.clone()], ports: None };
+    let tables = start.tables_folder().map(ToOwned::to_owned);
+    match start.role {
+        Role::Job { .. } => sandbox.writable.extend(tables),
+        Role::Postgres { .. } | Role::Query { .. } => sandbox.readable.extend(tables),
+    }
+    // The ports of partition leaders, of a bucket and of its credential service are not known in advance.
+    if start.broker.kafka_ignores_leaders && !start.uses_bucket() {
+        let port_of = |address: &String| address.rsplit(':').next()?.parse().ok();
+        sandbox.ports = [&start.broker.api_url, &start.broker.kafka].into_iter().map(port_of).collect();
+    }
+    sandbox
 }
 
 fn perform(start: Start, broker: Broker, front: Front, client: UnixStream) -> io::Result<()> {

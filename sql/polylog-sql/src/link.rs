@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sql_api::job::{End, Kind, Status};
 use sql_api::query::Failure;
 use sql_api::worker::{Addresses, Grant, Limits, STATEMENT_BYTES_MAX, Secret};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The first line to a child.
 #[derive(Serialize, Deserialize)]
@@ -62,6 +62,21 @@ pub enum News {
     Quit(Failure),
     Status(Status),
     End(End),
+}
+
+impl Start {
+    /// The folder of the namespace's tables, if the child uses tables and they are on a disk.
+    pub fn tables_folder(&self) -> Option<&Path> {
+        self.grant.tables_url.as_ref()?.strip_prefix("file://").filter(|_| self.uses_tables()).map(Path::new)
+    }
+
+    pub fn uses_bucket(&self) -> bool {
+        self.uses_tables() && self.tables_folder().is_none()
+    }
+
+    fn uses_tables(&self) -> bool {
+        matches!(self.role, Role::Postgres { .. } | Role::Query { .. } | Role::Job { kind: Kind::Table, .. })
+    }
 }
 
 /// One line of JSON with its line feed.

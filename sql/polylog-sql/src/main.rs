@@ -9,6 +9,7 @@ mod child;
 mod front;
 mod link;
 mod postgres;
+mod sandbox;
 mod session;
 mod sink;
 mod socket;

@@ -218,7 +218,11 @@ fn put_file(path: &Path, bytes: &[u8], mode: &PutMode) -> io::Result<bool> {
     }
 }
 
-fn make_directory(directory: &Path) -> io::Result<()> {
+/// Creates a directory with its parents, so that they survive a power cut.
+///
+/// # Errors
+/// The file system refuses.
+pub fn make_directory(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };
     make_directory(parent)?;
     fs::create_dir_all(directory)?;

@@ -28,7 +28,7 @@ mod table;
 
 pub use archives::Archives;
 pub use error::TableError;
-pub use folder::usable_bytes;
+pub use folder::{make_directory, usable_bytes};
 pub use job::keep;
 pub use keeper::Keeper;
 pub use maintenance::Reach;

@@ -33,6 +33,7 @@ const WORKERS: &[Shown] = &[
     (Column::Number("JOBS"), "job_count"),
     (Column::Number("LIMIT"), "jobs_max"),
     (Column::Text("TABLES"), "keeps_tables"),
+    (Column::Text("SANDBOX"), "sandboxed"),
 ];
 
 #[derive(Subcommand, Debug)]

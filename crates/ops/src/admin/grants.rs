@@ -9,6 +9,7 @@
 
 use super::claims::{Basis, Claim};
 use super::rights::Proof;
+use super::table_folders::namespace_folder;
 use super::{Admin, AdminError, ErrorKind, Result, Right};
 use contract::users::{GUEST, NAMESPACE_SETTING};
 use kernel::auth::access::is_administrator;
@@ -163,6 +164,7 @@ impl Admin {
         let expires_at_ms = now_ms + lifetime_ms;
         let claim = Claim { user, namespace, namespace_id: id.0, address, expires_at_ms, basis };
         let token = Secret(self.host.sign_grant(&claim, account));
-        Ok(Grant { user: claim.user, namespace: claim.namespace, token, lifetime_ms })
+        let tables_url = Some(format!("{}/{}", self.host.tables_url(), namespace_folder(&claim.namespace, id)));
+        Ok(Grant { user: claim.user, namespace: claim.namespace, token, lifetime_ms, tables_url })
     }
 }

@@ -42,11 +42,11 @@ impl Admin {
 }
 
 fn folder(namespace: &str, namespace_id: NamespaceId, topic: &str, id: TopicId) -> String {
-    let topic = plain(topic);
-    if namespace_id == NamespaceId::DEFAULT {
-        return format!("{DEFAULT_NAME}/{topic}-{id}");
-    }
-    format!("{}-{}/{topic}-{id}", plain(namespace), namespace_id.0)
+    format!("{}/{}-{id}", namespace_folder(namespace, namespace_id), plain(topic))
+}
+
+pub(super) fn namespace_folder(name: &str, id: NamespaceId) -> String {
+    if id == NamespaceId::DEFAULT { DEFAULT_NAME.to_owned() } else { format!("{}-{}", plain(name), id.0) }
 }
 
 fn plain(name: &str) -> String {

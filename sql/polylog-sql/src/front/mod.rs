@@ -33,6 +33,7 @@ struct Worker {
     broker: Broker,
     /// The broker started this worker.
     is_local: bool,
+    has_sandbox: bool,
     places: Arc<ChildPermits>,
 }
 
@@ -70,7 +71,11 @@ fn run(launch: Launch, credentials: Credentials, input_ended: Option<oneshot::Re
     make_empty(&scratch).map_err(|error| format!("cannot prepare the folder {}: {error}", scratch.display()))?;
     let broker = Broker::new(&launch.broker, credentials).map_err(|failure| failure.message)?;
     let places = Arc::new(ChildPermits::new(launch.limits));
-    let worker = Arc::new(Worker { launch, broker, is_local: input_ended.is_some(), places });
+    let has_sandbox = crate::sandbox::is_available();
+    if !has_sandbox {
+        tracing::warn!("this kernel offers no Landlock, so SQL's sessions and jobs run without a sandbox");
+    }
+    let worker = Arc::new(Worker { launch, broker, is_local: input_ended.is_some(), has_sandbox, places });
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One child as the front sees it: its start, its messages, and the cause of its death.
 //!
-//! Owns: the child's environment and folder. Must not know: protocols, SQL.
+//! Owns: the child's folders. Must not know: protocols, SQL.
 //! Invariant: dropping a [`Child`] kills the process.
 
 use super::Worker;
 use super::places::{ChildPermit, Signal};
 use crate::link::{self, News, Order, Role, Start, size};
-use sql_api::job::Kind;
+use crate::sandbox;
 use sql_api::worker::{Grant, Limits};
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
@@ -65,19 +65,26 @@ impl Child {
     ) -> io::Result<(Child, UnixStream)> {
         let (control, child_control) = socket_pair()?;
         let (data, child_data) = socket_pair()?;
-        let (label, reads_tables) = match &role {
-            Role::Postgres { .. } | Role::Query { .. } => ("session", true),
-            Role::Job { kind, .. } => ("job", *kind == Kind::Table),
-        };
+        let is_job = matches!(role, Role::Job { .. });
+        let label = if is_job { "job" } else { "session" };
+        let scratch = worker.launch.scratch.join(place.number.to_string());
+        let broker = worker.launch.broker.clone();
+        let limits = worker.launch.limits;
+        let start = Start { role, broker, grant, limits, scratch: scratch.clone() };
+        // A sandbox opens only folders that exist, and a session may outlast the creation of the first table.
+        // A mere query must not create the data directory of a broker that has none.
+        if let Some(folder) = start.tables_folder().filter(|_| worker.is_local)
+            && (is_job || folder.ancestors().nth(2).is_some_and(Path::exists))
+            && let Err(error) = tables::make_directory(folder)
+        {
+            tracing::warn!(folder = %folder.display(), %error, "a {label} starts without the folder of its tables");
+        }
         // This path also works after an upgrade has replaced the file, so both ends of the link have one version.
         let mut process = Command::new("/proc/self/exe")
             .arg0("polylog-sql")
             .args(["child", label])
             .env_clear()
-            .envs(
-                std::env::vars_os()
-                    .filter(|(name, _)| name.to_str().is_some_and(|name| is_inherited(name, reads_tables))),
-            )
+            .envs(sandbox::environment(std::env::vars_os(), start.uses_bucket()))
             // Freed memory of an arena counts towards the child's limit, and other arenas cannot use that memory.
             .env("MALLOC_ARENA_MAX", "2")
             .stdin(child_control)
@@ -87,10 +94,6 @@ impl Child {
             .spawn()?;
         place.measure(process.id());
         let log = tokio::spawn(forward_log(process.stderr.take().expect("the command has a pipe")));
-        let scratch = worker.launch.scratch.join(place.number.to_string());
-        let broker = worker.launch.broker.clone();
-        let limits = worker.launch.limits;
-        let start = Start { role, broker, grant, limits, scratch: scratch.clone() };
         let (news, mut orders) = control.into_split();
         orders.write_all(&link::line(&start)).await?;
         let news = BufReader::new(news);
@@ -164,12 +167,6 @@ pub fn remove_folder(folder: &Path) {
     {
         tracing::warn!(folder = %folder.display(), %error, "cannot remove spill files");
     }
-}
-
-/// Only a child that reads or writes Iceberg tables gets the keys of the bucket.
-fn is_inherited(name: &str, reads_tables: bool) -> bool {
-    let is_for_buckets = name.starts_with("AWS_") || name.to_ascii_uppercase().ends_with("_PROXY");
-    name.starts_with("SSL_CERT_") || name == "LD_LIBRARY_PATH" || (reads_tables && is_for_buckets)
 }
 
 /// The front's end does not block, and the child's end does.

@@ -3,4 +3,5 @@
 mod cases;
 mod continuous;
 mod rig;
+mod sandbox;
 mod tables;

@@ -42,6 +42,9 @@ pub struct SqlWorker {
     pub jobs_max: u32,
     /// The worker reaches the place of the tables.
     pub keeps_tables: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox.
+    #[serde(default)]
+    pub sandboxed: bool,
 }
 
 impl Row for SqlWorker {
@@ -60,7 +63,7 @@ impl Admin {
             };
         let sees_all = self.has(Right::Monitor) || self.administers_sql();
         let mut selector = Selector::new(query)?;
-        for SeenWorker { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables } in seen_workers {
+        for SeenWorker { worker, silent_ms, is_alive, job_count, jobs_max, keeps_tables, sandboxed } in seen_workers {
             let name = worker.to_string();
             let user = worker.user.map(|owner| owner.name);
             if sees_all || user.as_deref().is_none_or(|user| *user == *self.user) {
@@ -72,6 +75,7 @@ impl Admin {
                     job_count,
                     jobs_max,
                     keeps_tables,
+                    sandboxed,
                 };
                 selector.offer(Key::named(&name), row);
             }
@@ -103,6 +107,7 @@ impl Admin {
             jobs_elsewhere: 0,
             // A table may be older than the end of the consent, or come from another site.
             keeps_tables: reaches_tables && self.host.keys().allows_tables(),
+            sandboxed: heartbeat.sandboxed,
             reports: Vec::new(),
         };
         let home_shards = HomeShards::of(&self.host);
