@@ -8,7 +8,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, StateStore};
 use kernel::api::live_state::HandoverState;
-use kernel::auth::Original;
+use kernel::auth::{CopyOf, Original};
 
 pub(crate) const EXCHANGE: &str = "amq.rabbitmq.trace";
 
@@ -17,6 +17,11 @@ pub(crate) struct Traces;
 impl Coordinator for Traces {
     fn properties(&self) -> Properties {
         Properties { original_of: Some(|name| (name == EXCHANGE).then_some(Original::Traced)), ..Properties::default() }
+    }
+
+    /// The exchange has a reserved name, which [`Properties::original_of`] reports.
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

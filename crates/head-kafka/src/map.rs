@@ -612,7 +612,7 @@ pub fn grow(
     (catalog.home_shard(who.namespace), Command::AlterTopic(alter))
 }
 
-fn unaltered(topic: &Topic) -> AlterTopic {
+pub fn unaltered(topic: &Topic) -> AlterTopic {
     let partition_count = topic.partitions.len() as u32;
     AlterTopic {
         topic: topic.id,

@@ -14,6 +14,7 @@ use kernel::api::coordinator::{
     Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, RequestClass, StateStore,
 };
 use kernel::api::live_state::HandoverState;
+use kernel::auth::CopyOf;
 use kernel::{Command, Ctx};
 use model::NamespaceId;
 use std::collections::BTreeMap;
@@ -71,6 +72,10 @@ fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
 impl Coordinator for Registry {
     fn properties(&self) -> Properties {
         Properties { checks_capacity: true, precedes_records: true, ..Properties::default() }
+    }
+
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

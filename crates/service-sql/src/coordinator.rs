@@ -15,7 +15,7 @@ use kernel::api::coordinator::{
     StateStore,
 };
 use kernel::api::live_state::HandoverState;
-use kernel::auth::Access;
+use kernel::auth::{Access, CopyOf};
 use kernel::limits::capacity::{Bound, Capacity};
 use model::shares::Usage;
 use model::{NamespaceId, Now, TopicId};
@@ -241,6 +241,10 @@ impl Coordinator for SqlJobs {
         let entries = self.store.entries.iter_mut().filter(|(key, _)| key.namespace == namespace);
         entries.for_each(|(_, entry)| entry.run = Run::default());
         Decision::default()
+    }
+
+    fn copies(&self, key: &[u8]) -> Vec<CopyOf> {
+        self.store.copies(key)
     }
 
     /// The workers come back with their next heartbeats, and keep their jobs until then.

@@ -9,10 +9,10 @@
 //! ```
 //! An object is two pairs, so that a pause or a move does not write the statement again. Kind 0 precedes kind 1.
 
-use crate::message::{Fixed, Name, OWNER_MARK, Owner, WorkerId, json};
+use crate::message::{Fixed, Name, OWNER_MARK, Owner, WorkerId, errors_topic, json, state_topic};
 use bytes::Bytes;
 use kernel::api::coordinator::KvPair;
-use kernel::auth::Access;
+use kernel::auth::{Access, CopyOf};
 use model::NamespaceId;
 use serde::{Deserialize, Serialize};
 use sql_api::job::{Kind, Status};
@@ -168,6 +168,19 @@ impl Store {
             }
             _ => {}
         }
+    }
+
+    /// A job's errors quote whole input records, and its state holds columns that the output may leave out.
+    pub fn copies(&self, key: &[u8]) -> Vec<CopyOf> {
+        let Some((FIXED, key)) = Key::decode(key) else { return Vec::new() };
+        let Some(Entry { fixed, .. }) = self.entries.get(&key) else { return Vec::new() };
+        let names = match fixed.definition.kind {
+            Kind::Sink | Kind::View => [errors_topic(&key.name.text), state_topic(&key.name.text)],
+            Kind::Source | Kind::Table => return Vec::new(),
+        };
+        let copy =
+            |name: &str, input: &str| CopyOf { namespace: key.namespace, name: name.into(), source: input.into() };
+        names.iter().flat_map(|name| fixed.definition.inputs.iter().map(move |input| copy(name, input))).collect()
     }
 
     pub fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {

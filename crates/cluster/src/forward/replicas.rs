@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub(super) struct Replicas {
     /// One part for each shard, by number.
     parts: Vec<Part>,
+    /// All parts as one catalog, whose access tables also know the sources of every home shard's copies.
+    merged: Catalog,
     originals: Arc<[OriginalOf]>,
 }
 
@@ -27,7 +29,7 @@ struct Part {
 
 impl Replicas {
     pub(super) fn new(shard_count: u32, originals: Arc<[OriginalOf]>) -> Replicas {
-        let mut replicas = Replicas { parts: Vec::new(), originals };
+        let mut replicas = Replicas { parts: Vec::new(), merged: Catalog::default(), originals };
         replicas.grow(shard_count);
         replicas
     }
@@ -44,7 +46,7 @@ impl Replicas {
     }
 
     pub(super) fn access(&self) -> &Arc<Access> {
-        &self.parts[ShardId::META.0 as usize].catalog.access
+        &self.merged.access
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -63,6 +65,7 @@ impl Replicas {
             let message = Message::Catalog { shard, version, update };
             port.outputs.extend(port.peers.iter().map(|peer| Output::Send(*peer, message.clone())));
         }
+        self.merged = self.merged.merged(&catalog);
         part.replace(port, shard, Part { version, catalog });
     }
 
@@ -80,6 +83,7 @@ impl Replicas {
         if update.is_snapshot || is_next {
             let mut catalog = part.catalog.clone();
             catalog.apply(update);
+            self.merged = self.merged.merged(&catalog);
             part.replace(port, shard, Part { version, catalog });
         }
     }

@@ -25,7 +25,7 @@ use kernel::api::coordinator::{
 use kernel::api::error::Full;
 use kernel::api::live_state::HandoverState;
 use kernel::api::queue::{QueueError, Routed};
-use kernel::auth::{Action, Resource};
+use kernel::auth::{Action, CopyOf, Resource};
 use kernel::{Command, Ctx, Reply};
 use model::{ConnectionId, Now, PartitionId, RequestId};
 use sha2::{Digest, Sha256};
@@ -165,6 +165,10 @@ impl Deduplicator {
 impl Coordinator for Deduplicator {
     fn properties(&self) -> Properties {
         Properties { checks_capacity: true, ..Properties::default() }
+    }
+
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

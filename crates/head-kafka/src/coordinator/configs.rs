@@ -25,7 +25,7 @@ use kernel::api::coordinator::{
     Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, RequestClass, StateStore,
 };
 use kernel::api::live_state::HandoverState;
-use kernel::auth::{self, Action};
+use kernel::auth::{self, Action, CopyOf};
 use kernel::limits::capacity::{self, Capacity};
 use kernel::telemetry::refusal::Values;
 use model::NamespaceId;
@@ -276,6 +276,11 @@ impl Coordinator for Configs {
             follower: Some(CoordinatorNumber::KafkaGroups as u8),
             ..Properties::default()
         }
+    }
+
+    /// A share group's dead-letter topic stores its sources itself, as the members fetch (`verbs/share/session.rs`).
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

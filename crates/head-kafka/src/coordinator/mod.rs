@@ -70,6 +70,7 @@ use kernel::api::coordinator::{
 };
 use kernel::api::live_state::HandoverState;
 use kernel::api::transaction::Marker;
+use kernel::auth::CopyOf;
 use kernel::limits::capacity::{Bound, Capacity};
 use kind::Kind;
 use messages::{
@@ -531,6 +532,10 @@ impl Coordinator for Groups {
 
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
         self.change_rest(namespace, is_suspended)
+    }
+
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     /// The key-value pairs hold the members. A member that waits in a rebalance looks for its

@@ -59,7 +59,7 @@ pub fn authorize(who: &Ctx, resource_type: i8, name: &str, action: Action) -> Re
     if is_allowed { Ok(()) } else { refuse(code, "") }
 }
 
-/// Checks that a share group's new dead-letter topic exists, and that the client may write to that topic.
+/// Checks that a share group's new dead-letter topic exists, and that the client may write and configure that topic.
 fn check_dead_letter_topic(task: &VerbTask, operations: &[AlterOperation]) -> Result<(), ConfigError> {
     let sets = |operation: &&AlterOperation| {
         operation.name.as_str() == DEAD_LETTER_TOPIC && operation.operation != Operation::Delete as i8
@@ -69,6 +69,10 @@ fn check_dead_letter_topic(task: &VerbTask, operations: &[AlterOperation]) -> Re
         match map::topic_named(&task.catalog(), &task.who(), name, Action::Write) {
             Ok(topic) if topic.settings.compaction.is_some() => {
                 return refuse(ErrorCode::InvalidConfig, "A compacted topic would remove dead letters.");
+            }
+            Ok(topic) if !topic.may_add_sources(&task.who()) => {
+                let message = "Another user's topic takes dead letters only with the right to alter its configs.";
+                return refuse(ErrorCode::TopicAuthorizationFailed, message);
             }
             Ok(_) => {}
             Err(code @ ErrorCode::TopicAuthorizationFailed) => {

@@ -11,7 +11,7 @@ use crate::message::Message;
 use crate::{record, topic};
 use bytes::Bytes;
 use kernel::Ctx;
-use kernel::api::coordinator::{Converted, Converter, Decision, KvPair, Unconverted};
+use kernel::api::coordinator::{Alias, Converted, Converter, Decision, KvPair, Unconverted};
 use kernel::api::queue::Shedding;
 use kernel::telemetry::drops::DropReason;
 use kernel::telemetry::refusal::Requester;
@@ -37,6 +37,13 @@ impl Converter for Sessions {
 
     fn awaits_topic(&self, namespace: NamespaceId, name: &str) -> bool {
         self.store.has_first_level(namespace, name)
+    }
+
+    /// A subscriber gets a record of the topic `T` under the name `T/SUBJECT`.
+    fn alias(&self, name: &str, subject: &[u8]) -> Option<Alias> {
+        let separator: &[u8] = if subject.is_empty() { b"" } else { b"." };
+        let key = || [&topic::key(name), separator, subject].concat();
+        topic::is_foreign(name).then(|| Alias { topic: topic::EXCHANGE, key: key() })
     }
 
     fn handle_new_topic(

@@ -41,7 +41,7 @@ use kernel::api::coordinator::{
 };
 use kernel::api::live_state::{Arrival, HandoverState, renew_ctx};
 use kernel::api::queue::QueueSettings;
-use kernel::auth::{Access, Principal};
+use kernel::auth::{Access, CopyOf, Principal};
 use kernel::limits::capacity::Capacity;
 use kernel::telemetry::drops::Dropped;
 use kernel::{Command, Ctx};
@@ -309,6 +309,11 @@ impl Coordinator for Sessions {
 
     fn set_suspended(&mut self, now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
         self.decide(now, |sessions| if is_suspended { sessions.rest(namespace) } else { sessions.wake_up(namespace) })
+    }
+
+    /// The queues of sessions have reserved names, which [`Properties::original_of`] reports.
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

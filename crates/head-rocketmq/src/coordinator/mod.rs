@@ -36,7 +36,7 @@ use kernel::api::coordinator::{
     ShardChange, StateStore,
 };
 use kernel::api::live_state::{Arrival, HandoverState};
-use kernel::auth::{Access, Action, Resource};
+use kernel::auth::{Access, Action, CopyOf, Resource};
 use kernel::limits::capacity::Capacity;
 use kernel::telemetry::drops::Dropped;
 use model::{ConnectionId, NamespaceId, Now, Offset, RequestId, TopicId};
@@ -233,6 +233,11 @@ impl Coordinator for Registry {
     fn set_suspended(&mut self, now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
         self.halves.set_suspended(namespace, is_suspended);
         self.finish(now)
+    }
+
+    /// Retry and dead-letter topics have reserved names, which [`Properties::original_of`] reports.
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

@@ -30,7 +30,7 @@ use crate::api::live_state::{Arrival, HandoverState};
 use crate::api::origin::Origin;
 use crate::api::queue::{Route, Shedding};
 use crate::api::reply::Reply;
-use crate::auth::{Access, Action, KeyWords, OriginalOf, Resource};
+use crate::auth::{Access, Action, CopyOf, KeyWords, OriginalOf, Resource};
 use crate::catalog::Catalog;
 use crate::limits::capacity::Capacity;
 use crate::telemetry::drops::{DropReason, Dropped};
@@ -134,6 +134,16 @@ pub trait Coordinator: StateStore {
     fn intent(&self, _now: Now, _ctx: &Ctx, _input: &Bytes) -> Option<Intent> {
         None
     }
+
+    /// The topics and queues that the broker fills because of the stored pair with this key, each with a source of
+    /// its records. A user who is denied a source cannot read the copy. The method has no default, so that a new
+    /// feature cannot forget its dead letters or its error topic.
+    ///
+    /// A target that a user has chosen is no copy: that user may read the source, and passes the records on.
+    ///
+    /// The shard asks before and after every [`StateStore::apply`], so the answer must be cheap, and must depend on
+    /// this pair alone. A pair that [`StateStore::forget_topic`] removes must have no copies.
+    fn copies(&self, key: &[u8]) -> Vec<CopyOf>;
 
     /// Handles one request. The reply may be part of this decision, or of any later one.
     fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision;
@@ -239,6 +249,9 @@ pub trait Converter: StateStore {
     /// the new bindings from its first record on.
     fn awaits_topic(&self, namespace: NamespaceId, name: &str) -> bool;
 
+    /// The name under which the coordinator's clients would get a record of this topic with this routing key.
+    fn alias(&self, topic: &str, key: &[u8]) -> Option<Alias>;
+
     /// Binds a new topic or exchange for the existing subscriptions, before any record can reach it.
     ///
     /// `position` starts as `None`. The shard calls again for as long as the coordinator leaves a position there.
@@ -256,6 +269,13 @@ pub trait Converter: StateStore {
     /// Tells that any queue has dropped records, possibly during an inline command. For a queue of its own, the
     /// coordinator returns the setting that the log line names as the cause.
     fn dropped(&mut self, namespace: NamespaceId, queue: &str, reason: DropReason, count: u64) -> Option<&'static str>;
+}
+
+/// A second name of a record, in the terms of rules. See [`Resource::Alias`].
+#[derive(Debug)]
+pub struct Alias {
+    pub topic: &'static str,
+    pub key: Vec<u8>,
 }
 
 /// The constants that a coordinator declares to the kernel. The default turns everything off.

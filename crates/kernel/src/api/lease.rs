@@ -241,7 +241,8 @@ pub enum DeadLetterTarget {
     /// A topic's partition on any shard.
     ///
     /// The right to read the group covers this write. A head must therefore derive the topic from the group or from
-    /// settings that need a right on the topic, and never from a consumer's request.
+    /// settings that need a right on the topic, and never from a consumer's request. The topic must have a reserved
+    /// name ([`crate::auth::Original`]), or store the records' topic among its sources.
     Partition { shard: ShardId, partition: PartitionId },
     /// Another durable queue, for the records of a queue. The letter keeps its timestamp and gains a row of [`Deaths`].
     ///

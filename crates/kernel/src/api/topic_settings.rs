@@ -2,6 +2,7 @@
 //! A topic's settings, as commands, catalogs and links carry them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The stored setting that makes one topic of a home namespace a mirror. Only a link writes it, and
@@ -10,6 +11,13 @@ pub const MIRROR_SETTING: &str = "polylog.mirror";
 
 /// The stored setting that holds a topic's [`Ack`]. Nothing derives this setting from another one.
 pub const ACK_SETTING: &str = "polylog.ack";
+
+/// A stored setting with this prefix names one of [`TopicSettings::sources`].
+const SOURCE_PREFIX: &str = "polylog.source.";
+/// A topic stores [`ANY_SOURCE`] in place of further sources. The longest names take half of a topic's 64 KiB.
+const SOURCES_MAX: usize = 120;
+/// Stands for every topic, so that any limit on reading closes the copy.
+pub(crate) const ANY_SOURCE: &str = "*";
 
 /// The moment at which a topic acknowledges a publish.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +97,27 @@ impl Default for Compaction {
 impl TopicSettings {
     pub fn ack(&self) -> Ack {
         Ack::of(&self.stored)
+    }
+
+    /// The topics whose records the broker writes into this topic. A limit on reading one of them closes this topic.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        self.stored.iter().filter_map(|(name, _)| name.strip_prefix(SOURCE_PREFIX))
+    }
+
+    /// Returns these settings with further [`TopicSettings::sources`].
+    #[must_use]
+    pub fn with_sources<'a>(&self, sources: impl IntoIterator<Item = &'a str>) -> TopicSettings {
+        let mut all = BTreeSet::from_iter(self.sources());
+        let count_before = all.len();
+        for source in sources {
+            all.insert(if all.len() < SOURCES_MAX || all.contains(source) { source } else { ANY_SOURCE });
+        }
+        if all.len() == count_before {
+            return self.clone();
+        }
+        let added = all.into_iter().map(|source| (format!("{SOURCE_PREFIX}{source}").into(), "true".into()));
+        let stored = BTreeMap::from_iter(self.stored.iter().cloned().chain(added));
+        TopicSettings { stored: stored.into_iter().collect(), ..self.clone() }
     }
 
     /// See [`crate::catalog::Topic::is_mirror`].

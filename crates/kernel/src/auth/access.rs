@@ -13,12 +13,13 @@ use super::home_shards::HomeShards;
 use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
+use super::sources::{Copies, Sources};
 use super::{AuthDecision, EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender};
 use crate::api::system;
 use crate::collections::trail::Trail;
-use model::NamespaceId;
+use model::{NamespaceId, ShardId};
 use rpds::RedBlackTreeMapSync;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
@@ -46,6 +47,12 @@ pub struct Access {
     denials: Arc<RuleSets>,
     pub(crate) originals: Arc<[OriginalOf]>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
+    /// A grant has had key expressions since these tables were loaded.
+    has_key_grants: bool,
+    /// The sources of copies, by home shard. Only [`Access::with_sources`] fills this field and the next one.
+    sources: BTreeMap<ShardId, Sources>,
+    /// These tables as the meta shard has published them.
+    without_sources: Option<Arc<Access>>,
     namespace_next: u64,
     pub(crate) trail: Trail<AuthEntryKey>,
 }
@@ -61,6 +68,35 @@ impl Access {
     /// True if no namespace and no user exists.
     pub fn is_empty(&self) -> bool {
         self.namespaces.is_empty() && self.users.is_empty()
+    }
+
+    /// Joins the meta shard's tables with the home shards' sources of copies, so that principals know both.
+    ///
+    /// New tables make every connection renew its rights. The result is therefore `before` if nothing has changed
+    /// since that earlier result, and it leaves the sources out while no user has a limit that could follow them.
+    pub(crate) fn with_sources<'a>(
+        self: &Arc<Access>,
+        sources: impl IntoIterator<Item = (ShardId, &'a Sources)>,
+        before: &Arc<Access>,
+    ) -> Arc<Access> {
+        let tables = self.without_sources.as_ref().unwrap_or(self);
+        let sources = sources.into_iter().filter(|(_, sources)| !sources.is_empty());
+        let sources = BTreeMap::from_iter(sources.map(|(shard, sources)| (shard, sources.clone())));
+        if sources.is_empty() || (tables.rules.is_empty() && !tables.has_key_grants) {
+            return tables.clone();
+        }
+        let is_unchanged = before.without_sources.as_ref().is_some_and(|old| Arc::ptr_eq(old, tables))
+            && sources.keys().eq(before.sources.keys())
+            && sources.values().zip(before.sources.values()).all(|(new, old)| new.is_clone_of(old));
+        if is_unchanged {
+            return before.clone();
+        }
+        Arc::new(Access { sources, without_sources: Some(tables.clone()), ..Access::clone(tables) })
+    }
+
+    fn copies_in(&self, namespace: NamespaceId) -> Copies {
+        let sources = self.home_shards.get(namespace).and_then(|shard| self.sources.get(&shard));
+        sources.and_then(|sources| sources.copies_in(namespace)).cloned().unwrap_or_default()
     }
 
     /// Also finds [`system::NAME`], unless an earlier version has created a namespace of that name.
@@ -175,7 +211,7 @@ impl Access {
     /// A principal with every right on topics, except for the denials that name the user. `None` without such denials.
     pub(crate) fn under_denials(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<Principal> {
         let denials = self.denials.get(&(namespace, name.clone()))?;
-        Some(self.under_rules(name, vec![denials.clone()], Client::default()))
+        Some(self.under_rules(namespace, name, vec![denials.clone()], Client::default()))
     }
 
     /// A principal with every right on topics, except for the denials that the sender would meet on a connection now.
@@ -185,7 +221,7 @@ impl Access {
             return Some(Principal::User(Arc::new(User { name: sender.user.clone(), ..User::default() })));
         }
         let rules = self.rule_sets(namespace, &sender.user);
-        (!rules.is_empty()).then(|| self.under_rules(&sender.user, rules, sender.client()))
+        (!rules.is_empty()).then(|| self.under_rules(namespace, &sender.user, rules, sender.client()))
     }
 
     /// The user's own rules and the rules for everyone.
@@ -196,13 +232,20 @@ impl Access {
         [user, EVERYONE].iter().filter_map(|user| self.rule_set(namespace, user).cloned()).collect()
     }
 
-    fn under_rules(&self, name: &Arc<str>, rules: Vec<Arc<RuleSet>>, client: Client) -> Principal {
+    fn under_rules(
+        &self,
+        namespace: NamespaceId,
+        name: &Arc<str>,
+        rules: Vec<Arc<RuleSet>>,
+        client: Client,
+    ) -> Principal {
         Principal::User(Arc::new(User {
             name: name.clone(),
             is_superuser: self.user(name).is_some_and(|account| is_superuser(account)),
             expressions: Arc::new(Expressions::everything()),
             rules,
             originals: self.originals.clone(),
+            copies: self.copies_in(namespace),
             client,
             ..User::default()
         }))
@@ -210,11 +253,13 @@ impl Access {
 
     /// The namespaces in which [`Access::under_denials`] may have become stricter.
     pub(crate) fn namespaces_with_new_denials(&self, before: &Access) -> BTreeSet<NamespaceId> {
-        if Arc::ptr_eq(&self.denials, &before.denials) {
+        if Arc::ptr_eq(&self.denials, &before.denials) && self.sources.is_empty() {
             return BTreeSet::new();
         }
-        let sets = self.denials.iter();
-        let changed = sets.filter(|(key, set)| !before.denials.get(*key).is_some_and(|old| Arc::ptr_eq(old, set)));
+        let changed = self.denials.iter().filter(|(key, set)| {
+            !before.denials.get(*key).is_some_and(|old| Arc::ptr_eq(old, set))
+                || !self.copies_in(key.0).ptr_eq(&before.copies_in(key.0))
+        });
         changed.map(|((namespace, _), _)| *namespace).collect()
     }
 
@@ -243,6 +288,7 @@ impl Access {
             expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
             rules: self.rule_sets(namespace, &name),
             originals: self.originals.clone(),
+            copies: self.copies_in(namespace),
             client,
         };
         let has_rights = granted.is_some_and(|granted| granted.grant.names.is_some()) || user.has_allowing_rule();
@@ -263,6 +309,7 @@ impl Access {
     /// Stores or removes an entry. Never fails: an entry that does not match its key is ignored.
     pub fn apply(&mut self, key: AuthEntryKey, entry: Option<AuthEntry>) {
         self.trail.push(key.clone());
+        self.without_sources = None;
         match (key, entry) {
             (AuthEntryKey::Namespace(name), Some(AuthEntry::Namespace(namespace))) => {
                 // A replica may see the removal and the new creation of a name as one change.
@@ -276,6 +323,7 @@ impl Access {
                 self.users.insert_mut(name, Arc::new(account));
             }
             (AuthEntryKey::Grant(namespace, user), Some(AuthEntry::Grant(grant))) => {
+                self.has_key_grants |= !grant.keys.is_empty();
                 // The registry validated the grant. A pattern that only a newer version accepts grants nothing.
                 let expressions = Arc::new(Expressions::compile(&user, &grant).unwrap_or_default());
                 self.grants.insert_mut((namespace, user), Arc::new(CompiledGrant { grant, expressions }));

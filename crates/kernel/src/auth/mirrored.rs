@@ -187,7 +187,7 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], chunk: &[u8]) -> Result<I
                 entries.retain(|key, _| matches!(key, AuthEntryKey::Grant(..) | AuthEntryKey::Rule(..)));
             }
         }
-        // The removals come first, because the removal of an account takes all rules of its name along.
+        // The removals come first, because the removal of an account takes most rules of its name along.
         let is_removed = present.contains_key(&key) && !wanted.contains_key(&key);
         changes.extend(present.keys().filter(|key| !wanted.contains_key(key)).map(|key| (key.clone(), None)));
         let differing = wanted.into_iter().filter(|(key, entry)| is_removed || present.get(key) != Some(entry));

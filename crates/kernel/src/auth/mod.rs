@@ -24,6 +24,7 @@ mod rights;
 mod rule;
 mod rule_set;
 mod sender;
+mod sources;
 pub mod views;
 
 pub use access::Access;
@@ -35,6 +36,8 @@ pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};
 pub use rule::{Action, AuthDecision, EVERYONE, Kind, Names, Rule};
 pub use sender::Sender;
+pub use sources::CopyOf;
+pub(crate) use sources::Sources;
 
 use crate::api::system;
 use crate::telemetry::refusal::Requester;
@@ -138,6 +141,12 @@ impl Principal {
         matches!(self, Principal::User(user) if user.is_denied_by_rule(resource, action))
     }
 
+    /// False if no denial and no key expression concerns the principal, so that every [`Resource::Alias`] is allowed.
+    #[inline]
+    pub(crate) fn has_limits(&self) -> bool {
+        matches!(self, Principal::User(user) if user.has_limits())
+    }
+
     /// Adds the value of `{client_id}` in key filters.
     #[must_use]
     pub fn with_client_id(self, id: &str) -> Principal {
@@ -145,9 +154,11 @@ impl Principal {
     }
 
     /// Lifts all checks but keeps the name. A head's private binding then counts against its own user's limits.
+    ///
+    /// Only [`Resource::Alias`] is still checked, because no head can know which aliases a record will have.
     #[must_use]
     pub fn unchecked(self) -> Principal {
-        self.edited(|user| (user.is_superuser, user.is_unchecked) = (true, true))
+        self.edited(|user| user.is_unchecked = true)
     }
 
     /// True if the principal may configure, write and read everything in its namespace, as a mirror's link must.

@@ -8,14 +8,14 @@
 //! changes commit in one frame, or none does. The reply says for each change whether the entry existed before.
 //!
 //! The registry assigns namespace ids and never reuses them. The namespace `/` serves clients that name no namespace.
-//! Removing a namespace or a user also removes its grants and rules.
+//! Removing a namespace or a user also removes its grants and rules, except for the rules that deny the user a topic.
 //!
 //! Bounds: `ENTRIES_MAX` entries of `ENTRY_BYTES_MAX` each.
 
 use super::access::{Access, check_name};
 use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings};
 use super::rights::Expressions;
-use super::{Action, KeyWords, OriginalOf, Pattern, Resource, Rule, audit};
+use super::{Action, AuthDecision, CopyOf, KeyWords, Kind, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::api::command::Ctx;
 use crate::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, StateStore};
 use crate::api::live_state::HandoverState;
@@ -378,7 +378,10 @@ impl Registry {
         };
         let goes = |there: NamespaceId, user: &Arc<str>| namespace == Some(there) || name == Some(user);
         let grants = self.access.grants().filter(|(there, user, _)| goes(*there, user));
-        let rules = self.access.all_rules().filter(|(there, rule)| goes(*there, &rule.user));
+        // A user's delayed messages, wills and dead-letter routes outlast the user. If the denials that stop them went
+        // with the user, the deletion would set them going again.
+        let stays = |rule: &Rule| name.is_some() && (rule.verdict, rule.kind) == (AuthDecision::Deny, Kind::Topic);
+        let rules = self.access.all_rules().filter(|(there, rule)| goes(*there, &rule.user) && !stays(rule));
         let grants = grants.map(|(there, user, _)| AuthEntryKey::Grant(there, user.clone()));
         grants.chain(rules.map(|(there, rule)| AuthEntryKey::Rule(there, rule.clone()))).collect()
     }
@@ -418,6 +421,10 @@ fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
 impl Coordinator for Registry {
     fn properties(&self) -> Properties {
         Properties { checks_capacity: true, ..Properties::default() }
+    }
+
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {
@@ -498,7 +505,7 @@ impl StateStore for Registry {
 mod tests {
     use super::*;
     use crate::auth::entries::{NameGrant, Namespace, UserDefinition};
-    use crate::auth::{AuthDecision, Kind, Names, Principal, decide, documents};
+    use crate::auth::{Names, Principal, decide, documents};
     use crate::limits::capacity::Bound;
     use model::{ConnectionId, Now, RequestId};
 

@@ -4,7 +4,7 @@
 //! Owns: the answer for each kind of resource. Must not know: how rights are stored or changed.
 //!
 //! 1. A superuser may do anything. An administrator may do anything to the node and to the namespace itself.
-//! 2. A rule that denies wins over everything else, and also covers the copies that heads keep ([`Original`]).
+//! 2. A rule that denies wins over everything else, and also covers the broker's copies (`sources.rs`, [`Original`]).
 //! 3. A denial by default does the same, unless a rule allows a narrower name or the name is [`Resource::Attached`].
 //!    For reading, the whole name of a copy counts as such a narrower name.
 //! 4. A rule that allows, or a matching expression of the user's grant, allows.
@@ -18,9 +18,12 @@ use super::key_filter::{self, Variables, Wanted};
 use super::pattern::{Pattern, PatternError};
 use super::rule::{Action, AuthDecision, Kind, Names, Rule};
 use super::rule_set::{ALLOWED_BY_NAME, RuleSet, Strength};
+use super::sources::Copies;
+use crate::api::topic_settings::ANY_SOURCE;
 use borsh::{BorshDeserialize, BorshSerialize};
 use core::fmt;
 use core::net::IpAddr;
+use core::ops::ControlFlow;
 use model::NamespaceId;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -74,6 +77,13 @@ pub enum Resource<'a> {
         parent: &'a str,
         parent_filter: &'a [u8],
     },
+    /// A routing key under which a head shows a record that was published to another topic. The caller has asked about
+    /// that other topic, so the alias needs no grant, but a denial or a key expression wins.
+    Alias {
+        namespace: NamespaceId,
+        topic: &'a str,
+        key: &'a [u8],
+    },
     /// A topic that the broker keeps for a group or for another topic. The caller has asked about that owner, so the
     /// name needs no grant, but a denial of the name wins. A denial by default only withholds that grant. Under
     /// [`Original::Labelled`] the caller must still ask about each record's [`Resource::Copy`].
@@ -111,6 +121,8 @@ pub enum Resource<'a> {
 
 /// The source of the records that a head copies to or from another name without asking. A wildcard grant matches that
 /// name too, so the limits on the source must follow the copy.
+///
+/// This is only for names that a protocol reserves, such as `%DLQ%group`. Every other copy has stored sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Original<'a> {
     Topic(&'a str),
@@ -137,7 +149,23 @@ impl Denials {
 }
 
 /// A user with limits cannot use a copy of a copy at a greater depth.
-const COPY_DEPTH_MAX: usize = 4;
+const COPY_DEPTH_MAX: usize = 8;
+/// Nor can that user read a copy with more direct and indirect sources. This bounds the work of one decision.
+const COPY_SOURCES_MAX: usize = 1_024;
+
+/// A search for a limit among the direct and indirect sources of one copy.
+struct SourceSearch {
+    action: Action,
+    denials: Denials,
+    sources_left: usize,
+}
+
+/// The reason why a [`SourceSearch`] has ended early.
+enum SourceFound {
+    Limited,
+    /// The copy may hold records of any topic.
+    Unknown,
+}
 
 /// Returns the source of a topic or queue that holds copies, and `None` for every other name.
 pub type OriginalOf = fn(&str) -> Option<Original<'_>>;
@@ -177,6 +205,7 @@ impl<'a> Resource<'a> {
             | Resource::EveryKey { namespace, .. }
             | Resource::SomeKey { namespace, .. }
             | Resource::SomeKeyUnder { namespace, .. }
+            | Resource::Alias { namespace, .. }
             | Resource::Attached { namespace, .. }
             | Resource::SomeCopy { namespace, .. }
             | Resource::Copy { namespace, .. }
@@ -199,6 +228,7 @@ impl fmt::Display for Resource<'_> {
             Resource::Route { name, .. } => write!(out, "exchange {name}"),
             Resource::Queue { name, .. } | Resource::QueueByKey { name, .. } => write!(out, "queue {name}"),
             Resource::Key { topic, key, .. }
+            | Resource::Alias { topic, key, .. }
             | Resource::EveryKey { topic, filter: key, .. }
             | Resource::SomeKey { topic, filter: key, .. } => {
                 write!(out, "exchange {topic}, key {}", String::from_utf8_lossy(key))
@@ -218,22 +248,34 @@ pub struct User {
     pub name: Arc<str>,
     pub(super) is_administrator: bool,
     pub(super) is_superuser: bool,
-    /// A head has set `is_superuser`, whatever the account says.
+    /// See [`super::Principal::unchecked`].
     pub(super) is_unchecked: bool,
     pub(super) expressions: Arc<Expressions>,
     /// The user's own rules and the rules for everyone.
     pub(super) rules: Vec<Arc<RuleSet>>,
     pub(super) originals: Arc<[OriginalOf]>,
+    pub(super) copies: Copies,
     pub(super) client: Client,
 }
 
 /// Equal users get the same verdicts, so their clients can share cached answers. Only rules look at the client.
 impl PartialEq for User {
     fn eq(&self, other: &User) -> bool {
-        let User { name, is_administrator, is_superuser, is_unchecked: _, expressions, rules, originals: _, client } =
-            self;
+        let User {
+            name,
+            is_administrator,
+            is_superuser,
+            is_unchecked,
+            expressions,
+            rules,
+            originals: _,
+            copies,
+            client,
+        } = self;
         (name, *is_administrator, *is_superuser) == (&other.name, other.is_administrator, other.is_superuser)
             && (expressions, rules) == (&other.expressions, &other.rules)
+            && *is_unchecked == other.is_unchecked
+            && copies.ptr_eq(&other.copies)
             && client.is_observer == other.client.is_observer
             && (rules.is_empty() || *client == other.client)
     }
@@ -337,7 +379,7 @@ impl User {
 
     /// The caller has already checked the namespace.
     pub(super) fn may(&self, resource: Resource<'_>, action: Action) -> bool {
-        if self.is_superuser {
+        if self.is_superuser || (self.is_unchecked && !matches!(resource, Resource::Alias { .. })) {
             return true;
         }
         let may_have_limits = !self.rules.is_empty() || !self.expressions.keys.is_empty();
@@ -360,6 +402,11 @@ impl User {
                     || (self.has_rule_for_first_word(parent, parent_filter, action)
                         && !self.withholds(topic, filter, action));
                 is_granted && !self.withholds(parent, parent_filter, action)
+            }
+            Resource::Alias { topic, key, .. } => {
+                self.strongest(Kind::Topic, topic, action).is_none_or(|(_, verdict)| verdict != AuthDecision::Deny)
+                    && !self.has_key_rule(AuthDecision::Deny, topic, Wanted::Key(key), action)
+                    && self.expressions.permitted_keys(topic, action).matches(key)
             }
             Resource::Attached { name, .. } if action == Action::Create => self.may_create_by_use(name),
             Resource::Attached { name, .. } => self.may_filter(name, action),
@@ -391,7 +438,12 @@ impl User {
         let Expressions { change, write, read, keys, .. } = &*self.expressions;
         let has_denial = self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict != AuthDecision::Allow);
         let is_granted = [change, write, read].iter().all(|pattern| **pattern == Pattern::Any) && keys.is_empty();
-        self.is_superuser || (is_granted && !has_denial)
+        self.is_superuser || self.is_unchecked || (is_granted && !has_denial)
+    }
+
+    /// See [`super::Principal::has_limits`].
+    pub(super) fn has_limits(&self) -> bool {
+        !self.expressions.keys.is_empty() || self.rules.iter().any(|set| set.denies_some_topic())
     }
 
     /// True if a rule allows anything at all.
@@ -404,21 +456,55 @@ impl User {
     }
 
     /// True if the name may hold a record that the user's limits withhold under the record's first name.
-    fn is_closed_copy(&self, mut name: &str, action: Action) -> bool {
-        if !matches!(action, Action::Read | Action::Write) || self.original_of(name).is_none() {
+    fn is_closed_copy(&self, name: &str, action: Action) -> bool {
+        matches!(action, Action::Read | Action::Write) && self.has_limited_source(name, self.original_of(name), action)
+    }
+
+    fn has_limited_source(&self, name: &str, original: Option<Original<'_>>, action: Action) -> bool {
+        if original.is_none() && self.stored_sources(name, action).next().is_none() {
             return false;
         }
         let denials = self.denials_behind(name, action);
-        for _ in 0..COPY_DEPTH_MAX {
-            match self.original_of(name) {
-                None => return false,
-                Some(Original::Topic(topic)) if self.is_limited_on(topic, action, denials) => return true,
-                Some(Original::Topic(topic)) => name = topic,
-                Some(Original::Traced) if action == Action::Write => return false,
-                Some(Original::Unfiltered | Original::Labelled | Original::Traced) => break,
-            }
+        let mut search = SourceSearch { action, denials, sources_left: COPY_SOURCES_MAX };
+        match self.search_sources(&mut search, name, original, 0) {
+            ControlFlow::Continue(()) => false,
+            ControlFlow::Break(SourceFound::Limited) => true,
+            ControlFlow::Break(SourceFound::Unknown) => self.is_limited_anywhere(action, denials),
         }
-        self.is_limited_anywhere(action, denials)
+    }
+
+    /// Stored sources limit only readers, because a record that a client writes to such a copy reaches no source.
+    fn stored_sources(&self, name: &str, action: Action) -> impl Iterator<Item = &str> {
+        let sources = if action == Action::Read { self.copies.get(name) } else { None };
+        sources.into_iter().flatten().map(|(source, _)| &**source)
+    }
+
+    fn search_sources(
+        &self,
+        search: &mut SourceSearch,
+        name: &str,
+        original: Option<Original<'_>>,
+        depth: usize,
+    ) -> ControlFlow<SourceFound> {
+        let named = match original {
+            None => None,
+            Some(Original::Topic(topic)) => Some(topic),
+            Some(Original::Traced) if search.action == Action::Write => None,
+            Some(Original::Unfiltered | Original::Labelled | Original::Traced) => {
+                return ControlFlow::Break(SourceFound::Unknown);
+            }
+        };
+        for source in named.into_iter().chain(self.stored_sources(name, search.action)) {
+            if source == ANY_SOURCE || depth == COPY_DEPTH_MAX || search.sources_left == 0 {
+                return ControlFlow::Break(SourceFound::Unknown);
+            }
+            if self.is_limited_on(source, search.action, search.denials) {
+                return ControlFlow::Break(SourceFound::Limited);
+            }
+            search.sources_left -= 1;
+            self.search_sources(search, source, self.original_of(source), depth + 1)?;
+        }
+        ControlFlow::Continue(())
     }
 
     /// The denials of other topics that follow their records to the copy `name`.
@@ -429,8 +515,12 @@ impl User {
 
     /// True if no limit closes the name to a head that asks about each labelled record.
     fn may_filter(&self, name: &str, action: Action) -> bool {
-        !self.is_limited_on(name, action, Denials::Firm)
-            && (self.original_of(name) == Some(Original::Labelled) || !self.is_closed_copy(name, action))
+        let is_closed = match self.original_of(name) {
+            // Records from stored sources have no label.
+            Some(Original::Labelled) => self.has_limited_source(name, None, action),
+            _ => self.is_closed_copy(name, action),
+        };
+        !is_closed && !self.is_limited_on(name, action, Denials::Firm)
     }
 
     /// A first use creates a topic, so a rule that allows the use outweighs a wider denial by default of the creation.

@@ -33,6 +33,7 @@ struct Index {
     prefix_lengths: Vec<usize>,
     /// Key rules by topic.
     keys: ByName,
+    has_denial: bool,
 }
 
 impl RuleSet {
@@ -73,6 +74,11 @@ impl RuleSet {
         self.index(Kind::Topic).and_then(|index| index.keys.get(topic)).map_or(&[], Vec::as_slice)
     }
 
+    /// True if a rule denies a topic or some of its keys. A denial by default does not count.
+    pub fn denies_some_topic(&self) -> bool {
+        self.index(Kind::Topic).is_some_and(|index| index.has_denial)
+    }
+
     fn index(&self, kind: Kind) -> Option<&Index> {
         self.indexes.get_or_init(|| self.build_indexes()).get(kind as usize)
     }
@@ -82,6 +88,7 @@ impl RuleSet {
         let mut indexes: Box<[Index]> = (0..count).map(|_| Index::default()).collect();
         for rule in self.iter() {
             let index = &mut indexes[rule.kind as usize];
+            index.has_denial |= rule.verdict == AuthDecision::Deny;
             let rules = match &rule.names {
                 Names::Any => &mut index.any,
                 Names::Literal(name) => index.literals.entry(name.clone()).or_default(),

@@ -4,6 +4,8 @@
 use super::Action::{Alter, AlterSettings, Create, Delete, Describe, DescribeSettings, Read, Write};
 use super::entries::{AuthEntry, AuthEntryKey, Grant, KeyGrant, NameGrant, UserDefinition};
 use super::*;
+use crate::Catalog;
+use crate::api::command::TopicSettings;
 
 const HERE: NamespaceId = NamespaceId::DEFAULT;
 
@@ -113,6 +115,46 @@ fn a_narrower_use_or_a_rule_on_keys_outweighs_a_denial_by_default() {
     let who = ann(".*", &[by_default(Write), allow(Write, "t site.#")]);
     let writes = |name| may(&who, key("t", name), Write);
     assert_eq!(["site.a", "other"].map(writes), [true, false]);
+}
+
+/// A home shard's catalog in which each of these names is a copy of the source beside it.
+fn catalog_with(copies: &[(&str, &str)]) -> Catalog {
+    let mut catalog = Catalog::default();
+    copies.iter().for_each(|(name, source)| catalog.sources.count(HERE, &Arc::from(*name), [*source], 1));
+    catalog.access = Arc::new(tables(&[], Some(".*"), &[deny(Read, "cards")]));
+    catalog
+}
+
+fn reads(part: &Catalog, name: &str) -> bool {
+    may(&Catalog::default().merged(part).access.principal(HERE, "ann").unwrap(), topic(name), Read)
+}
+
+#[test]
+fn a_denial_follows_chains_and_a_circle_or_too_many_sources_count_as_any_topic() {
+    let mut catalog = catalog_with(&[("a", "cards"), ("b", "a"), ("b", "open"), ("c", "open"), ("x", "y"), ("y", "x")]);
+    let many = Vec::from_iter((0..10_000).map(|number| number.to_string()));
+    let settings = TopicSettings::default().with_sources(many.iter().map(String::as_str));
+    assert_eq!(settings.sources().count(), 121);
+    catalog.sources.count(HERE, &"many".into(), settings.sources(), 1);
+    assert_eq!(["a", "b", "c", "x", "many"].map(|name| reads(&catalog, name)), [false, false, true, false, false]);
+}
+
+#[test]
+fn another_node_learns_each_change_of_sources_and_no_other_change_renews_its_connections() {
+    let names = Vec::from_iter((0..10_000).map(|number| number.to_string()));
+    let before = catalog_with(&Vec::from_iter(names.iter().map(|name| (&**name, "cards"))));
+    let mut replica = Catalog::default();
+    replica.apply(&before.snapshot());
+    let mut after = before.clone();
+    after.sources.count(HERE, &"1".into(), ["cards"], -1);
+    after.sources.count(HERE, &"new".into(), ["2"], 1);
+    assert_eq!(after.update_since(&before).entries.len(), 2);
+    replica.apply(&after.update_since(&before));
+    assert_eq!(["1", "2", "new"].map(|name| reads(&replica, name)), [true, false, false]);
+
+    let view = Catalog::default().merged(&replica);
+    let later = view.merged(&Catalog::of_home_shard(model::ShardId(1))).merged(&replica);
+    assert!(Arc::ptr_eq(&view.access, &later.access));
 }
 
 #[test]

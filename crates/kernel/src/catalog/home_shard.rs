@@ -7,7 +7,7 @@
 use crate::api::check::Check;
 use crate::api::command::{Ack, AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::api::error::{AlterError, DeclareError, DeleteError, Full, violation};
-use crate::auth::{Access, Action, Resource};
+use crate::auth::{Access, Action, CopyOf, Resource};
 use crate::catalog::choice::{self, Choice, Counts};
 use crate::catalog::{Catalog, Placement, Topic};
 use crate::limits::footprint::{Footprint, Tally};
@@ -69,12 +69,14 @@ impl Topics {
                 *self.on_shards.entry(shard).or_default() += count;
             }
         }
+        self.catalog.sources.count(topic.namespace, &topic.name, topic.settings.sources(), 1);
         self.catalog.insert(topic);
     }
 
     pub(crate) fn delete(&mut self, lsn: Lsn, id: TopicId) {
         self.last_lsn = lsn;
         if let Some(topic) = self.catalog.remove(id) {
+            self.catalog.sources.count(topic.namespace, &topic.name, topic.settings.sources(), -1);
             self.partitions -= topic.partitions.len() as u64;
             self.written_count -= u64::from(topic.settings.ack() == Ack::Written);
             if let Some(first) = topic.partitions.first() {
@@ -91,6 +93,16 @@ impl Topics {
                 for (shard, count) in choice::counts(&topic.partitions) {
                     self.on_shards.entry(shard).and_modify(|sum| *sum -= count);
                 }
+            }
+        }
+    }
+
+    /// Replaces the copies of one of a coordinator's definitions.
+    pub(crate) fn replace_copies(&mut self, lsn: Lsn, before: &[CopyOf], after: &[CopyOf]) {
+        self.last_lsn = lsn;
+        for (copies, change) in [(before, -1), (after, 1)] {
+            for CopyOf { namespace, name, source } in copies {
+                self.catalog.sources.count(*namespace, name, [&**source], change);
             }
         }
     }
@@ -151,7 +163,8 @@ pub(crate) fn decide_declare(
         refuse_partitions(ctx, &declare.name, "partitions of a topic", PARTITIONS_PER_TOPIC_MAX.into());
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
-    check_settings(&declare.settings).map_err(DeclareError::Setting)?;
+    let settings = declare.settings.with_sources(topics.catalog.sources.of(ctx.namespace, &declare.name));
+    check_settings(&settings).map_err(DeclareError::Setting)?;
     if declare.settings.is_mirror() {
         return Err(DeclareError::Setting(violation::MIRROR));
     }
@@ -165,7 +178,7 @@ pub(crate) fn decide_declare(
         namespace: ctx.namespace,
         name: declare.name.clone(),
         partitions: choice.extended(&[], declare.partition_count, &declare.settings, &topics.on_shards).into(),
-        settings: declare.settings.clone(),
+        settings,
         owner: ctx.user().cloned(),
     })
 }
@@ -195,7 +208,9 @@ pub(crate) fn decide_alter(
         refuse_partitions(ctx, &topic.name, "partitions of a topic", PARTITIONS_PER_TOPIC_MAX.into());
         return Err(AlterError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
     }
-    check_settings(&alter.settings).map_err(AlterError::Setting)?;
+    // The records of a source stay in the topic, so no change of settings removes a source.
+    let settings = alter.settings.with_sources(topic.settings.sources());
+    check_settings(&settings).map_err(AlterError::Setting)?;
     if topic.is_mirror() || alter.settings.is_mirror() {
         return Err(AlterError::Setting(violation::MIRROR));
     }
@@ -204,11 +219,11 @@ pub(crate) fn decide_alter(
         refuse_partitions(ctx, &topic.name, "partitions of a shard", PARTITIONS_MAX);
         return Err(AlterError::Overloaded { retry_after_ms: 60_000 });
     }
-    if more == 0 && topic.settings == alter.settings {
+    if more == 0 && topic.settings == settings {
         return Ok(topic.clone());
     }
     let partitions = choice.extended(&topic.partitions, more, &alter.settings, &topics.on_shards).into();
-    Ok(Arc::new(Topic { partitions, settings: alter.settings.clone(), ..Topic::clone(topic) }))
+    Ok(Arc::new(Topic { partitions, settings, ..Topic::clone(topic) }))
 }
 
 /// Checks a link's topic, and returns the topic with these `present` partitions and with new ones.

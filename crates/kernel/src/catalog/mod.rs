@@ -20,7 +20,7 @@ pub use placement::Placement;
 use crate::api::command::{Ctx, TopicSettings};
 use crate::api::coordinator::KvPair;
 use crate::api::system;
-use crate::auth::{self, Access, Action, AuthDecision, Resource};
+use crate::auth::{self, Access, Action, AuthDecision, Resource, Sources};
 use crate::collections::trail::Trail;
 use crate::mirror::table::{Scope, SiteTable, visible};
 use crate::mirror::{GapList, SiteRole, SiteStatus};
@@ -66,6 +66,7 @@ pub struct Catalog {
     /// Only [`Catalog::with_format`] sets this gate.
     format: FormatGate,
     sites: SiteTable,
+    pub(crate) sources: Sources,
     /// Namespaces, users and permissions.
     pub access: Arc<Access>,
 }
@@ -86,6 +87,12 @@ impl Topic {
     /// True if an import fills this topic, which then refuses clients' records. See [`Catalog::site_role`] too.
     pub fn is_mirror(&self) -> bool {
         self.settings.is_mirror()
+    }
+
+    /// True if the caller may have the broker fill this topic with copies. Their sources close the topic to some of
+    /// its readers for good, so the right to write is not enough.
+    pub fn may_add_sources(&self, ctx: &Ctx) -> bool {
+        (self.owner.is_some() && self.owner.as_ref() == ctx.user()) || ctx.may_topic(&self.name, Action::AlterSettings)
     }
 
     /// True if every partition is on the same shard as the namespace's queues.
@@ -119,7 +126,8 @@ impl Catalog {
 
     /// Returns the heads' view after one home shard has published its part with [`crate::Effect::Catalog`].
     ///
-    /// Each home shard contributes its topics. The meta shard also contributes the access rules and the shard epochs.
+    /// Each home shard contributes its topics and the sources of its copies. The meta shard also contributes the access
+    /// rules and the shard epochs.
     #[must_use]
     pub fn merged(&self, published: &Catalog) -> Catalog {
         let (meta, other_home_shards) = match published.shard {
@@ -128,7 +136,9 @@ impl Catalog {
         };
         let nodes = self.nodes.clone();
         let format = self.format.clone();
-        Catalog { edition: Edition::default(), other_home_shards, nodes, format, ..meta.clone() }
+        let parts = other_home_shards.values().map(|part| &**part).chain([meta]);
+        let access = meta.access.with_sources(parts.map(|part| (part.shard, &part.sources)), &self.access);
+        Catalog { edition: Edition::default(), other_home_shards, nodes, format, access, ..meta.clone() }
     }
 
     /// Returns the heads' view with the node's gate. [`Catalog::merged`] keeps the gate.

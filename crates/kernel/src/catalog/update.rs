@@ -21,7 +21,7 @@ pub struct Update {
     pub shard_epochs: Arc<[ShardEpoch]>,
     pub topics: Vec<Arc<Topic>>,
     pub deleted: Vec<TopicId>,
-    /// In the layouts of `auth/entries.rs` and `mirror/table.rs`, whose keys differ in their first byte.
+    /// In the layouts of `auth/entries.rs`, `auth/sources.rs` and `mirror/table.rs`. A key's first byte tells which.
     pub entries: Vec<KvPair>,
 }
 
@@ -51,6 +51,7 @@ impl Catalog {
             entries: changed_entries(&self.access, &before.access)
                 .into_iter()
                 .chain(self.sites.since(&before.sites))
+                .chain(self.sources.pairs_since(&before.sources))
                 .collect(),
         }
     }
@@ -63,6 +64,7 @@ impl Catalog {
             deleted.extend(self.all().map(|topic| topic.id));
             entries.extend(self.access.keys().map(|key| (key, None)));
             self.sites = Default::default();
+            self.sources = Default::default();
         }
         // Deletions come first, because a new topic may take a deleted topic's name.
         // A mirror also changes the name of a topic, when it sets the topic aside.
@@ -72,6 +74,7 @@ impl Catalog {
         update.topics.iter().for_each(|topic| self.insert(topic.clone()));
         self.set_shard_epochs(update.shard_epochs.clone());
         update.entries.iter().for_each(|pair| self.sites.fold(pair));
+        update.entries.iter().for_each(|pair| self.sources.fold(pair));
         entries.extend(update.entries.iter().filter_map(read_entry));
         for (key, entry) in entries {
             if self.access.entry(&key) != entry {

@@ -112,7 +112,7 @@ impl Shard {
             producers: Producers::default(),
             queues: Queues::new(journal.config()),
             leases: Leases::new(journal.config().lease_bytes_max as usize),
-            placements: Placements::new(journal.config().shard_count),
+            placements: Placements::new(journal.config().shard_count, journal.state().topics.catalog.sources.clone()),
             replication: Replication::default(),
             inbox: Inbox::default(),
             transactions: Transactions::new(&journal, now),
@@ -147,11 +147,28 @@ impl Shard {
 
     /// Takes quotas and denials from the newest access tables that the meta shard has published.
     pub fn set_access(&mut self, access: Arc<Access>) {
-        let before = self.journal.replace_access(access);
+        let before = self.journal.replace_access(self.with_own_sources(&access));
         self.queues.with(&mut self.journal).unbind_denied(&before);
         // The cleanup reads no clock.
         self.replication(Now::default()).forget_deleted(&before);
         self.resume_inherited();
+    }
+
+    fn with_own_sources(&self, access: &Arc<Access>) -> Arc<Access> {
+        let state = self.journal.state();
+        access.with_sources([(self.journal.config().shard, &state.topics.catalog.sources)], &state.published_access)
+    }
+
+    /// A new source acts like a new denial on the bindings and definitions that read its copy already.
+    fn follow_sources(&mut self) {
+        if !self.placements().follow_sources() {
+            return;
+        }
+        let access = self.with_own_sources(&self.journal.state().published_access);
+        if !Arc::ptr_eq(&access, &self.journal.state().published_access) {
+            let before = self.journal.replace_access(access);
+            self.queues().unbind_denied(&before);
+        }
     }
 
     /// Sets this shard's share of the node's memory. A shard that uses more than its new share spills, evicts or
@@ -394,6 +411,7 @@ impl Shard {
         if std::mem::replace(&mut self.log_capacity, log_capacity) != log_capacity {
             self.journal.notify_coordinators(ShardChange::LogCapacity(log_capacity));
         }
+        self.follow_sources();
         self.placements().publish_catalog();
         if self.replication.is_in_use() {
             // Complete the fan-outs of copies first. A mirror could otherwise learn that a dead letter has left its
@@ -415,6 +433,7 @@ impl Shard {
             // A dead letter may have begun a fan-out, and no timeout follows.
             self.end_fanouts(now);
         }
+        self.follow_sources();
         self.placements().publish_catalog();
         self.journal.close_frame();
     }

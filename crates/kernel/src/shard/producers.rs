@@ -75,6 +75,8 @@ impl ProducerOps<'_> {
     /// The append goes through the queues (`append_and_feed`), because a queue that is bound to the topic gets the
     /// records too. The reply then waits for its frame in `kernel/src/journal/write/release.rs`.
     pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: &Publish) {
+        let is_alias_denied =
+            ctx.principal.has_limits() && !self.queues.with(self.journal).may_feed_aliases(ctx, publish);
         let Some(partition) = self.journal.state().partitions.get(publish.partition) else {
             // With several shards, the partition's placement may still be in flight.
             if self.journal.config().shard_count > 1 {
@@ -100,6 +102,9 @@ impl ProducerOps<'_> {
             && let Some(expected) = self.producers.gaps.expected(partition, publish.batch.header())
         {
             decision = append::Decision::Refuse(PublishError::OutOfSequence { expected });
+        }
+        if is_alias_denied && matches!(decision, append::Decision::Append(..)) {
+            decision = append::Decision::Refuse(PublishError::Denied);
         }
         let begins = matches!(decision, append::Decision::Append(..)) && is_first_of_transaction(partition, publish);
         if begins && let Err(full) = self.journal.check_transaction_capacity(ctx, partition) {

@@ -602,7 +602,13 @@ impl State {
             }
         }
         let Some(hosted) = self.stores.get_mut(&which) else { return };
+        let copies = |hosted: &HostedStore| hosted.coordinator().map_or_else(Vec::new, |it| it.copies(&pair.key));
+        let copies_before = copies(hosted);
         hosted.store_mut().apply(pair);
+        let copies_after = copies(hosted);
+        if copies_before != copies_after {
+            self.topics.replace_copies(lsn, &copies_before, &copies_after);
+        }
         let follower = hosted.properties.follower;
         if which == ACCESS
             && let Some(access) = self.machine(ACCESS).map(Registry::access)

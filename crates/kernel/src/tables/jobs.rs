@@ -13,6 +13,7 @@
 
 use crate::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, RequestClass, StateStore};
 use crate::api::live_state::HandoverState;
+use crate::auth::CopyOf;
 use crate::format::v1::fields::{Fields, put_text};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -177,6 +178,10 @@ impl Coordinator for Jobs {
             self.suspended.remove(&namespace)
         };
         Decision::default()
+    }
+
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     fn hand_over(&self) -> HandoverState {

@@ -6,6 +6,7 @@ use crate::api::coordinator::{
 };
 use crate::api::live_state::HandoverState;
 use crate::api::reply::Reply;
+use crate::auth::CopyOf;
 use bytes::Bytes;
 use model::Now;
 use std::collections::BTreeMap;
@@ -30,6 +31,10 @@ impl Counter {
 }
 
 impl Coordinator for Counter {
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
+    }
+
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }

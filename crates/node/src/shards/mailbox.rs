@@ -576,7 +576,7 @@ impl ShardMailbox {
             Effect::Catalog(part) => {
                 let before = node.catalog.rcu(|catalog| catalog.merged(&part));
                 after.left.extend(before.namespaces_left_in(&part));
-                if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &part.access) {
+                if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &node.catalog.load().access) {
                     // A shard needs the tables only for its next command, and that command drains the mailbox.
                     node.shards.iter().for_each(|mailbox| mailbox.put(Mail::Access(part.access.clone())));
                 }

@@ -32,13 +32,13 @@ use kernel::api::coordinator::{
     StateStore,
 };
 use kernel::api::live_state::HandoverState;
-use kernel::auth::{Access, Principal};
+use kernel::auth::{Access, CopyOf, Principal};
 use kernel::limits::capacity::Capacity;
 use kernel::{Catalog, Command, Ctx};
 use maintenance::Maintenance;
 use model::{ConnectionId, NamespaceId, Now, RequestId, TopicId};
 use std::sync::Arc;
-use store::{Key, Store};
+use store::{Body, Key, Store};
 
 /// The definitions of all namespaces whose home shard is one shard.
 #[derive(Default)]
@@ -146,6 +146,19 @@ impl Coordinator for Events {
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
         self.change_rest(namespace, is_suspended);
         Decision::default()
+    }
+
+    /// A trigger's dead letters hold whole events, whatever its pattern and its transforms keep from the targets.
+    fn copies(&self, key: &[u8]) -> Vec<CopyOf> {
+        let Some(Key::Definition(id)) = Key::decode(key) else { return Vec::new() };
+        let copy =
+            |name: &str, source: &str| CopyOf { namespace: id.namespace, name: name.into(), source: source.into() };
+        let [queue, dead_queue] = id.queues();
+        match self.store.entries.get(&id).map(|entry| &entry.definition.body) {
+            Some(Body::Trigger(trigger, _)) => vec![copy(&queue, &trigger.topic), copy(&dead_queue, &trigger.topic)],
+            Some(Body::Webhook(..)) => vec![copy(&dead_queue, &queue)],
+            None => Vec::new(),
+        }
     }
 
     /// The followers run on the shard's own node, so the next owner starts new ones.

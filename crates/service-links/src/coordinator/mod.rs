@@ -18,7 +18,7 @@ use bytes::Bytes;
 use kernel::Ctx;
 use kernel::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Properties, RequestClass};
 use kernel::api::live_state::HandoverState;
-use kernel::auth::{Action, Resource};
+use kernel::auth::{Action, CopyOf, Resource};
 use kernel::limits::capacity::{Bound, Capacity};
 use model::Now;
 use model::shares::{SharedLimit, Usage};
@@ -291,6 +291,10 @@ impl Coordinator for Links {
     /// `decide` asks, because a runner's right depends on the link.
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true
+    }
+
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
     }
 
     /// Every runner reports again within a second.

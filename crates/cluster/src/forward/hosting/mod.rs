@@ -15,11 +15,11 @@ use super::message::held_bytes;
 use super::replicas::Replicas;
 use super::{Event, Input, Message, Ownership, Port, Request, Version};
 use kernel::api::lease::{FilterOf, LeaseError};
-use kernel::auth::{ACCESS, Caller};
+use kernel::auth::{ACCESS, Access, Caller};
 use kernel::{Command, Ctx, Reply};
 use model::{ConnectionId, NodeId, Now, RequestId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 pub(super) struct Hosting {
     shards: BTreeMap<ShardId, Hosted>,
@@ -63,7 +63,7 @@ struct Guest {
     /// The context of the last request, which is valid for the same caller under the same access tables.
     ctx: Arc<Ctx>,
     caller: Caller,
-    access_version: Version,
+    access: Weak<Access>,
 }
 
 struct Held {
@@ -192,7 +192,7 @@ impl Hosting {
             | Command::Coordinator { which: ACCESS, .. } => drop(hosted.changing.insert((connection, request_id))),
             _ => {}
         }
-        let ctx = hosted.admit(port, replicas, node, &request);
+        let ctx = hosted.admit(replicas, node, &request);
         port.mail(ownership.shard, Input::Command { ctx, request_id, command: request.command });
     }
 
@@ -269,18 +269,21 @@ impl Hosting {
 
 impl Hosted {
     /// Registers the request's connection, and returns the context under which the command runs.
-    fn admit(&mut self, port: &Port, replicas: &Replicas, node: NodeId, request: &Request) -> Arc<Ctx> {
+    fn admit(&mut self, replicas: &Replicas, node: NodeId, request: &Request) -> Arc<Ctx> {
         let Request { connection, namespace, ref caller, ref local_ctx, .. } = *request;
-        let access_version = port.access_version;
+        let access = replicas.access();
         if let Some(guest) = self.guests.get(&connection)
-            && (guest.access_version, guest.ctx.namespace, &guest.caller) == (access_version, namespace, caller)
+            && guest.access.as_ptr() == Arc::as_ptr(access)
+            && (guest.ctx.namespace, &guest.caller) == (namespace, caller)
         {
             return local_ctx.as_ref().unwrap_or(&guest.ctx).clone();
         }
-        let look_up =
-            || Arc::new(Ctx { principal: caller.principal(replicas.access(), namespace), namespace, connection });
+        let look_up = || Arc::new(Ctx { principal: caller.principal(access, namespace), namespace, connection });
         let ctx = local_ctx.clone().unwrap_or_else(look_up);
-        self.guests.insert(connection, Guest { node, ctx: ctx.clone(), caller: caller.clone(), access_version });
+        self.guests.insert(
+            connection,
+            Guest { node, ctx: ctx.clone(), caller: caller.clone(), access: Arc::downgrade(access) },
+        );
         ctx
     }
 

@@ -6,7 +6,7 @@
 //! Bound: an awaited node's events are limited by its consumers' credit and its open commands, for `ATTACH_MS_MAX`.
 
 use super::{Guest, Hosted, Hosting, Phase};
-use crate::forward::{Event, Message, Ownership, Port, Version};
+use crate::forward::{Event, Message, Ownership, Port};
 use kernel::Ctx;
 use kernel::api::live_state::ConnectionNodes;
 use kernel::auth::{Caller, Principal};
@@ -58,7 +58,7 @@ impl Hosting {
             // Unchecked: only `Gone` uses this context, because no request has the default access version.
             let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection });
             let caller = Caller::of(&ctx.principal);
-            hosted.guests.insert(connection, Guest { node, ctx, caller, access_version: Version::default() });
+            hosted.guests.insert(connection, Guest { node, ctx, caller, access: Default::default() });
             hosted.awaited.entry(node).or_default();
         }
     }

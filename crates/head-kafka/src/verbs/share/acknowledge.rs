@@ -33,7 +33,10 @@ async fn run(task: VerbTask, mut session: Box<ShareSession>, request: ShareAckno
         Ok(rules) => rules,
         Err(refusal) => return Box::new(|cx| refuse(cx, refusal)),
     };
-    let given_up = GivenUp::of(&task.catalog(), &task.ctx, &session, &rules);
+    let given_up = match GivenUp::of(&task, &session, &rules, &request.topics).await {
+        Ok(given_up) => given_up,
+        Err(refusal) => return Box::new(|cx| refuse(cx, refusal)),
+    };
     // The response names every partition of the request, even one without acknowledgements.
     let named = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| ((topic.topic_id, partition.partition_index), Ok(())))

@@ -175,7 +175,10 @@ impl Fetch {
             Ok(rules) => rules,
             Err(refusal) => return refuse_later(&task, request.max_wait_ms, refusal).await,
         };
-        let given_up = GivenUp::of(&task.catalog(), &task.ctx, &self.session, &rules);
+        let given_up = match GivenUp::of(&task, &self.session, &rules, &request.topics).await {
+            Ok(given_up) => given_up,
+            Err(refusal) => return refuse_later(&task, request.max_wait_ms, refusal).await,
+        };
         let sent = Acknowledging::send(&task, &self.session, &rules, &given_up, request.topics, request.is_renew_ack);
         self.acquire = ruled(self.acquire, &rules, given_up);
         self.open(&task, rules.offset_reset()).await;

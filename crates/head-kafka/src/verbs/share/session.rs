@@ -5,6 +5,7 @@
 //!
 //! Invariant: each partition's acknowledgements travel in one whole `Resolve`, so all of them count or none.
 
+use crate::config::group::DEAD_LETTER_TOPIC;
 use crate::coordinator::messages::{Answer, Ask, NamedGroup};
 use crate::coordinator::share::Rules;
 use crate::errors;
@@ -18,9 +19,13 @@ use crate::wire::messages::share_acknowledge::{AcknowledgeTopic, Acknowledgement
 use crate::wire::{ErrorCode, Text, Uuid};
 use bytes::Bytes;
 use contract::tasks::{Asked, Task};
+use kernel::api::command::{AlterTopic, TopicSettings};
+use kernel::api::error::AlterError;
 use kernel::api::lease::{DeadLetters, HeaderValue, Resolution, Resolve};
 use kernel::auth::Action;
+use kernel::catalog::Topic;
 use kernel::{Catalog, Command, Ctx, Reply};
+use model::TopicId;
 use model::partitioner::stable_hash;
 use model::planted::{Bug, planted};
 use std::collections::BTreeMap;
@@ -35,6 +40,9 @@ const MEMBER_ID_BYTES_MAX: usize = 36;
 pub const RULES_AGE_MAX_MS: u64 = 1_000;
 /// A session that has configs waits this long for newer ones, so that an absent coordinator stops no consumer.
 const RULES_WAIT_MS: u64 = 100;
+/// A request fails after this many conflicts over the sources of its dead-letter topic, or after this wait for one.
+const SOURCES_ATTEMPTS_MAX: usize = 4;
+const SOURCES_WAIT_MS: u64 = 5_000;
 
 /// The result of each partition's acknowledgements.
 pub type Results = BTreeMap<PartitionKey, Result<(), Refusal>>;
@@ -99,7 +107,42 @@ pub enum GivenUp {
 }
 
 impl GivenUp {
-    pub fn of(catalog: &Catalog, who: &Ctx, session: &ShareSession, rules: &Rules) -> GivenUp {
+    /// Names a dead-letter topic only once that topic stores every topic of the session and of the request among its
+    /// sources. Otherwise a user who is denied one of those topics could read its records as dead letters.
+    ///
+    /// # Errors
+    /// SHARE_SESSION_NOT_FOUND: the home shard cannot store the sources now, and the client should try again.
+    pub async fn of(
+        task: &Task,
+        session: &ShareSession,
+        rules: &Rules,
+        acknowledged: &[AcknowledgeTopic],
+    ) -> Result<GivenUp, Refusal> {
+        for _ in 0..SOURCES_ATTEMPTS_MAX {
+            let catalog = task.catalog();
+            let given_up = GivenUp::configured(&catalog, &task.ctx, session, rules);
+            let GivenUp::Sent(_) = given_up else { return Ok(given_up) };
+            let Ok(dead) = map::any_topic_named(&catalog, &task.ctx, rules.dead_letter_topic.as_str()) else { break };
+            let Some(settings) = with_new_sources(task, dead, session, acknowledged) else { return Ok(given_up) };
+            let alter = Command::AlterTopic(AlterTopic { settings, ..map::unaltered(dead) });
+            // Unchecked: setting the group's config has needed the right to add sources to the topic.
+            let asked = task.as_system().ask(catalog.home_shard(task.ctx.namespace), alter);
+            match task.until(task.now().mono_us_after_ms(SOURCES_WAIT_MS), asked).await {
+                Some(Reply::Altered(Ok(_))) => return Ok(given_up),
+                Some(Reply::Altered(Err(AlterError::Changed | AlterError::NotFound))) => {}
+                // These refusals last, and consumers must go on draining a full disk.
+                Some(Reply::Altered(Err(AlterError::StorageFull | AlterError::Full(_) | AlterError::Setting(_)))) => {
+                    let outcome = "the group keeps its failed records: their topic cannot store a further source";
+                    task.ctx.refused(format_args!("group {}", session.group), DEAD_LETTER_TOPIC, outcome);
+                    return Ok(GivenUp::Kept);
+                }
+                _ => break,
+            }
+        }
+        Err(Refusal::new(ErrorCode::ShareSessionNotFound, "The group's dead-letter topic is not available."))
+    }
+
+    fn configured(catalog: &Catalog, who: &Ctx, session: &ShareSession, rules: &Rules) -> GivenUp {
         let group = &session.group;
         if rules.dead_letter_topic.is_empty() {
             return GivenUp::Dropped;
@@ -115,7 +158,7 @@ impl GivenUp {
         let Some(place) = topic.and_then(|topic| topic.partitions.get(hash.checked_rem(topic.partitions.len())?))
         else {
             let outcome = "the group keeps its failed records: their topic is missing, compacted or read by the group";
-            who.refused(format_args!("group {group}"), "errors.deadletterqueue.topic.name", outcome);
+            who.refused(format_args!("group {group}"), DEAD_LETTER_TOPIC, outcome);
             return GivenUp::Kept;
         };
         let headers = [
@@ -128,6 +171,22 @@ impl GivenUp {
         let headers = headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
         GivenUp::Sent(DeadLetters { headers, ..DeadLetters::to_partition(place.shard, place.partition) })
     }
+}
+
+/// The settings of the dead-letter topic with all sources of a request. `None` if the topic has those sources already.
+fn with_new_sources(
+    task: &Task,
+    dead: &Topic,
+    session: &ShareSession,
+    acknowledged: &[AcknowledgeTopic],
+) -> Option<TopicSettings> {
+    let catalog = task.catalog();
+    let ids = session.partitions.keys().map(|(id, _)| *id).chain(acknowledged.iter().map(|topic| topic.topic_id));
+    let sources = ids.filter_map(|id| catalog.by_id(&task.ctx, TopicId(id))).map(|topic| &*topic.name);
+    let is_new = |name: &&str| *name != &*dead.name && dead.settings.sources().all(|known| known != *name);
+    let mut new = sources.filter(is_new).filter(|name| task.ctx.allows_topic(name, Action::Read)).peekable();
+    new.peek()?;
+    Some(dead.settings.with_sources(new)).filter(|settings| *settings != dead.settings)
 }
 
 /// Looks up a partition for reading.

@@ -25,6 +25,7 @@ use crate::api::error::{AlterError, DeclareError, DeleteError, violation};
 use crate::api::lease::Source;
 use crate::api::reply::{Altered, Declared, Reply, log_failed};
 use crate::api::system;
+use crate::auth::Sources;
 use crate::auth::home_shards::HomeShards;
 use crate::catalog::choice::Choice;
 use crate::catalog::pools::ShardTable;
@@ -66,6 +67,8 @@ pub(super) struct Placements {
     /// The replies that wait for every pending topic of their namespace.
     until_shown: Vec<(NamespaceId, (ConnectionId, RequestId, Reply))>,
     requests: BTreeMap<Scope, orders::OrderCheck>,
+    /// The sources of copies at the end of the last drain.
+    sources: Sources,
 }
 
 #[derive(Debug)]
@@ -84,7 +87,7 @@ pub(super) struct PlacementOps<'a> {
 }
 
 impl Placements {
-    pub(super) fn new(shard_count: u32) -> Placements {
+    pub(super) fn new(shard_count: u32, sources: Sources) -> Placements {
         Placements {
             home_shards: HomeShards::default(),
             shards: ShardTable::new(shard_count),
@@ -97,6 +100,7 @@ impl Placements {
             after_catalog: Vec::new(),
             until_shown: Vec::new(),
             requests: BTreeMap::new(),
+            sources,
         }
     }
 
@@ -425,6 +429,29 @@ impl PlacementOps<'_> {
         let mut replies = self.placements.pending.remove(&id).map_or(Vec::new(), |pending| pending.replies);
         replies.extend(reply);
         self.catalog_changed(replies);
+    }
+
+    /// Returns true if this drain has changed the sources of any copy, and then schedules a catalog update.
+    /// Also writes [`Sources::to_store`] into the topics. A mirror gets those settings from the primary site.
+    pub(super) fn follow_sources(&mut self) -> bool {
+        let sources = &self.journal.state().topics.catalog.sources;
+        if sources.is_clone_of(&self.placements.sources) || self.journal.has_failed() {
+            return false;
+        }
+        let after = sources.clone();
+        let before = std::mem::take(&mut self.placements.sources);
+        for ((namespace, name), sources) in after.to_store(&before) {
+            let state = self.journal.state();
+            let Some(topic) = state.topics.catalog.named(namespace, &name).cloned() else { continue };
+            let settings = topic.settings.with_sources(sources);
+            if settings != topic.settings && state.site_role(namespace) == SiteRole::Primary {
+                let changed = Arc::new(Topic { settings, ..Topic::clone(&topic) });
+                self.put_topic(Some(topic), changed, Vec::new(), None);
+            }
+        }
+        self.placements.sources = self.journal.state().topics.catalog.sources.clone();
+        self.placements.catalog_changed = true;
+        true
     }
 
     /// Schedules a catalog update, followed by these replies.

@@ -3,11 +3,13 @@
 //!
 //! Owns: the choice of the resource for each path. Must not know: rules or their precedence.
 
-use crate::api::command::Ctx;
+use crate::api::command::{Ctx, Publish};
 use crate::api::queue::{DeadLetter, Denied, QueueError};
 use crate::auth::{Action, Resource};
 use crate::routing::{Arguments, Kind};
 use crate::shard::queues::QueueOps;
+use crate::shard::queues::feed::appended::subject_of;
+use model::batch::{self, Records};
 use std::sync::Arc;
 
 fn require(is_allowed: bool, what: impl FnOnce() -> Denied) -> Result<(), QueueError> {
@@ -35,8 +37,46 @@ impl QueueOps<'_> {
             true => self.may_address_queue(ctx, topic, std::str::from_utf8(key).unwrap_or_default()),
             false => {
                 let resource = Resource::Key { namespace: ctx.namespace, topic, key };
-                self.may_use_key(ctx, resource, topic, key, Action::Write)
+                self.may_use_key(ctx, resource, topic, key, Action::Write)?;
+                let is_allowed = !ctx.principal.has_limits()
+                    || !self.has_alias_readers(ctx, topic)
+                    || self.may_write_aliases(ctx, topic, key);
+                require(is_allowed, || Denied::Key { topic: topic.clone(), key: key.into(), action: Action::Write })
             }
+        })
+    }
+
+    /// False if a batch for a log holds a record that subscribers would get under a name which the writer is denied.
+    ///
+    /// A stored record does not name its writer, so the shard must decide before the append. Only the home shard knows
+    /// the subscribers, and only those of this moment. On another shard and in a transaction, any binding counts.
+    #[cold]
+    pub(in crate::shard) fn may_feed_aliases(&self, ctx: &Ctx, publish: &Publish) -> bool {
+        let Some(partition) = self.journal.state().partitions.get(publish.partition) else { return true };
+        let hosted = &partition.hosted;
+        let header = publish.batch.header();
+        let has_readers = match hosted.home(partition.id) == self.journal.config().shard && !header.transactional() {
+            true => self.has_alias_readers(ctx, &hosted.name),
+            false => self.has_bindings(hosted, partition.id),
+        };
+        if !has_readers || !publish.feeds_queues || !ctx.allows_topic(&hosted.name, Action::Write) {
+            return true;
+        }
+        // A batch that does not inflate feeds no queue.
+        let Ok(inflated) = batch::inflate(publish.batch.bytes(), header) else { return true };
+        let mut records = Records::of(&inflated, header).map_while(Result::ok);
+        records.all(|record| self.may_write_aliases(ctx, &hosted.name, subject_of(&record)))
+    }
+
+    fn has_alias_readers(&self, ctx: &Ctx, topic: &Arc<str>) -> bool {
+        self.leads_on(ctx.namespace, topic).is_some()
+            && self.journal.state().converters().any(|converter| converter.awaits_topic(ctx.namespace, topic))
+    }
+
+    fn may_write_aliases(&self, ctx: &Ctx, topic: &str, key: &[u8]) -> bool {
+        self.journal.state().converters().filter_map(|converter| converter.alias(topic, key)).all(|alias| {
+            let alias = Resource::Alias { namespace: ctx.namespace, topic: alias.topic, key: &alias.key };
+            ctx.may_as(alias, Action::Write, format_args!("topic {topic}, which subscribers read as {alias}"))
         })
     }
 

@@ -40,8 +40,12 @@ pub(super) fn check_creation(scope: &Scope, name: &str, definition: &Definition)
     let job = format!("{name}.job");
     for written in [topic, &errors_topic(name), &state] {
         need_topic(written, Action::Write)?;
-        if scope.catalog().by_name(&scope.ctx, written).is_none() {
-            need_topic(written, Action::Create)?;
+        match scope.catalog().by_name(&scope.ctx, written) {
+            None => need_topic(written, Action::Create)?,
+            Some(copy) if written != topic && !copy.may_add_sources(&scope.ctx) => {
+                return need_topic(written, Action::AlterSettings);
+            }
+            Some(_) => {}
         }
     }
     need_topic(&state, Action::Read)?;

@@ -20,7 +20,7 @@ const UPDATE_OFFSET: i32 = 15;
 const PUT_GROUP: i32 = 200;
 
 /// Starts a site whose listener for links has TLS. The sites of one directory share the master key.
-fn start(dir: &TestDir, name: &str) -> Node {
+pub fn start(dir: &TestDir, name: &str) -> Node {
     let settings = dir.path().join("site.toml");
     let key = dir.path().join("master.key");
     let tls = format!("tls_certificate = {:?}\ntls_key = {:?}\n", file("server.pem"), file("server.key"));
@@ -28,6 +28,7 @@ fn start(dir: &TestDir, name: &str) -> Node {
     std::fs::write(&key, model::base64::write(&[7; 32])).unwrap();
     let mut command = serve(&dir.path().join(name));
     command.arg("--config").arg(settings).env("POLYLOG_AUTH_KEY_FILE", key).env("POLYLOG_ALERTS_INTERVAL_MS", "100ms");
+    command.env("POLYLOG_EGRESS_ALLOW", "127.0.0.0/8");
     Node::from(command)
 }
 
@@ -42,7 +43,7 @@ fn try_run(site: &Node, line: &str, input: &str) -> (i32, String) {
 }
 
 #[track_caller]
-fn run(site: &Node, line: &str, input: &str) -> String {
+pub fn run(site: &Node, line: &str, input: &str) -> String {
     let (code, said) = try_run(site, line, input);
     assert_eq!(code, 0, "{line}: {said}");
     said
@@ -56,7 +57,7 @@ fn fires(site: &Node, rule: &str) {
     until(|| get(site, "alerts")["alerts"].as_array().unwrap().iter().any(|alert| alert["rule"] == rule));
 }
 
-fn listener(site: &Node) -> &str {
+pub fn listener(site: &Node) -> &str {
     site.ready["links"][0]["address"].as_str().unwrap()
 }
 

@@ -8,6 +8,7 @@ use kernel::api::coordinator::{
 };
 use kernel::api::live_state::HandoverState;
 use kernel::api::queue::Route;
+use kernel::auth::CopyOf;
 use kernel::{Command, Reply};
 use model::batch::{NewRecord, build};
 use model::{Now, RequestId};
@@ -38,6 +39,10 @@ fn pair(id: u64, is_kept: bool) -> KvPair {
 }
 
 impl Coordinator for Committer {
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
+    }
+
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }

@@ -15,6 +15,7 @@ use kernel::api::coordinator::{
 use kernel::api::error::{CoordinatorError, LocateError, PublishError, ReadError, TransactionalIdError};
 use kernel::api::live_state::HandoverState;
 use kernel::api::transaction::{self, InTransaction, Marker, TransactionError};
+use kernel::auth::CopyOf;
 use kernel::{Command, Reply};
 use model::{ConnectionId, Offset, ProducerEpoch, ProducerId, ShardId};
 use std::collections::BTreeMap;
@@ -192,6 +193,10 @@ fn staging_key(producer: ProducerId) -> Bytes {
 }
 
 impl Coordinator for Positions {
+    fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {
+        Vec::new()
+    }
+
     fn hand_over(&self) -> HandoverState {
         HandoverState::default()
     }

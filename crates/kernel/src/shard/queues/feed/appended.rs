@@ -358,7 +358,7 @@ impl QueueOps<'_> {
         hosted.home(partition) != self.journal.config().shard && self.journal.outbox().feeds(hosted.topic)
     }
 
-    pub(super) fn has_bindings(&self, hosted: &Hosted, partition: PartitionId) -> bool {
+    pub(in crate::shard::queues) fn has_bindings(&self, hosted: &Hosted, partition: PartitionId) -> bool {
         self.feeds_home_shard(hosted, partition) || self.leads_on(hosted.namespace, &hosted.name).is_some()
     }
 
@@ -421,9 +421,8 @@ impl QueueOps<'_> {
         let numbering = provenance::inherited(batch.header(), source.origin);
         let mut open: Option<OpenCopy> = None;
         for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
-            let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
             let key = record.key.unwrap_or_default();
-            let subject = said.unwrap_or(key);
+            let subject = subject_of(&record);
             let asked = if record.header_count > 0 { Attributes::of(&record) } else { Attributes::default() };
             let Ok(mut set) = self.route_set(source.exchange, &[subject], &asked) else {
                 self.journal.count_topic_drop(source.namespace, &source.name, DropReason::Unroutable, 1);
@@ -477,6 +476,12 @@ impl QueueOps<'_> {
         let batch = self.with_record_meta(now, &queues, &route, true).into_owned();
         QueueCopy { queues, batch, chosen: None, is_best_effort: false }
     }
+}
+
+/// The routing key of a record in a log.
+pub(in crate::shard::queues) fn subject_of<'a>(record: &Record<'a>) -> &'a [u8] {
+    let header = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
+    header.or(record.key).unwrap_or_default()
 }
 
 fn put(records: &mut Builder, record: &Record<'_>) {

@@ -15,7 +15,7 @@ fn every_grpc_method_obeys_the_table() {
     assert!(forger.status("Heartbeat", &()).is(Code::Unauthorized));
 }
 
-fn attempt(case: &Case<'_>) -> Result<bool, String> {
+pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
     let (method, topic, group) = match case.operation.strip_suffix(" in a group") {
         Some(method) => (method, named(OWN_TOPIC), named(case.name)),
         None => (case.operation, named(case.name), named("own-group")),

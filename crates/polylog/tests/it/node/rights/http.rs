@@ -27,7 +27,7 @@ pub fn send(node: &Node, login: &str, request: &str) -> (u16, String) {
     (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
 }
 
-fn attempt(case: &Case<'_>) -> Result<bool, String> {
+pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
     let request = case.operation.replace("NAME", case.name).replace("OWN", case.own);
     let (status, body) = send(case.node, &format!("{}:{SECRET}", case.user), &request);
     match status {

@@ -37,7 +37,7 @@ pub fn connect(node: &Node, user: &str) -> Client {
     client
 }
 
-fn attempt(case: &Case<'_>) -> Result<bool, String> {
+pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
     type Family = fn(&mut Client, &Case<'_>) -> Option<i16>;
     let families: &[(Family, i16)] = &[
         (use_records, TOPIC_DENIED),

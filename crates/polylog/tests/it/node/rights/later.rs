@@ -64,7 +64,15 @@ fn records(node: &Node, topics: &[&str]) -> String {
     topics.iter().map(|topic| administer(node, &format!("GET /v1/topics/{topic}/records")).to_string()).collect()
 }
 
-fn stops_delayed_publishes(crashes: bool) {
+/// The event between the denial and the end of the delay.
+#[derive(Clone, Copy, PartialEq)]
+enum Meanwhile {
+    Nothing,
+    Crash,
+    UsersDeleted,
+}
+
+fn stops_delayed_publishes(meanwhile: Meanwhile) {
     // A busy machine may need longer than the delay to add the denial. The attempt then proves nothing.
     let attempt = |delay_s: u64| {
         let (dir, node) = prepare();
@@ -73,11 +81,15 @@ fn stops_delayed_publishes(crashes: bool) {
             WAYS.iter().for_each(|(way, ask)| ask(&node, user, &format!("{way}-{user}"), delay_s));
         }
         deny(&node);
+        if meanwhile == Meanwhile::UsersDeleted {
+            administer(&node, "DELETE /v1/users/denied");
+            administer(&node, "DELETE /v1/users/kept");
+        }
         let delay = Duration::from_secs(delay_s);
         (began.elapsed() < delay).then(|| (dir, node, Instant::now() + delay))
     };
     let (dir, mut node, due) = [2, 10, 40].into_iter().find_map(attempt).unwrap();
-    if crashes {
+    if meanwhile == Meanwhile::Crash {
         node.kill();
         // The messages are overdue at the start, before the shard knows the rules.
         until(|| Instant::now() > due);
@@ -95,12 +107,17 @@ fn stops_delayed_publishes(crashes: bool) {
 
 #[test]
 fn a_denial_stops_delayed_messages_and_wills() {
-    stops_delayed_publishes(false);
+    stops_delayed_publishes(Meanwhile::Nothing);
 }
 
 #[test]
 fn a_denial_stops_the_messages_that_fell_due_during_a_crash() {
-    stops_delayed_publishes(true);
+    stops_delayed_publishes(Meanwhile::Crash);
+}
+
+#[test]
+fn a_denial_stops_delayed_messages_and_wills_after_the_deletion_of_its_user() {
+    stops_delayed_publishes(Meanwhile::UsersDeleted);
 }
 
 #[test]

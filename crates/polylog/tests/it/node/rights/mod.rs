@@ -18,6 +18,7 @@ mod log;
 mod mqtt;
 mod proxies;
 mod remoting;
+mod sources;
 mod trace;
 mod unknown_users;
 mod views;

@@ -29,7 +29,7 @@ pub fn request(user: &str, row: &str) -> Frame {
     frame.with("Signature", model::base64::write(signature.as_ref()))
 }
 
-fn attempt(case: &Case<'_>) -> Result<bool, String> {
+pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
     let mut row = case.operation.replace("NAME", case.name);
     if row.contains("PHYSICAL") {
         let pulled = RocketMqClient::connect(case.node).call(&request("", &format!("11 topic={}", case.name)));

@@ -5,7 +5,7 @@ use super::{Case, SECRET, check, start};
 use crate::support::web_client::WebClient;
 
 /// A request of SQS reads `OPERATION BODY`.
-fn attempt(case: &Case<'_>) -> Result<bool, String> {
+pub(super) fn attempt(case: &Case<'_>) -> Result<bool, String> {
     let request =
         case.operation.replace("URL", r#""QueueUrl":"http://localhost/000000000000/NAME""#).replace("NAME", case.name);
     let mut client = WebClient::log_in(case.node, case.user, SECRET);
