@@ -134,7 +134,7 @@ pub struct Secrets {
     pub previous: Option<(Sealed, u64)>,
     /// Each name with its value, which opens under [`Secrets::HEADER`].
     pub headers: Vec<(String, Sealed)>,
-    /// The user who has given the headers. Any later change makes its caller the owner, so the owner proves nothing.
+    /// The user who has given the headers. Another user can take the webhook over, so the owner proves nothing.
     #[serde(default)]
     pub headers_giver: Option<String>,
 }
@@ -163,7 +163,7 @@ pub enum Cause {
     User,
     /// The endpoint has answered 410.
     Endpoint,
-    /// The user who resumes becomes the owner.
+    /// The pause ends with a new owner.
     OwnerDeleted,
     /// The owner lacks a right. The pause ends by itself with that right.
     Rights,

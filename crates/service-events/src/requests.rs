@@ -79,6 +79,7 @@ requests! {
     69: Replay => (),
     70: Rotate => (),
     71: Purge => (),
+    72: SetOwner => Owner,
 }
 
 /// A refused request has changed nothing. Each text is a sentence without its full stop.
@@ -149,9 +150,18 @@ pub struct SetPause {
     pub revision: Option<u64>,
 }
 
-/// Ends a pause. If the owner lacks a right, the caller becomes the owner, and needs all those rights.
+/// Ends a pause. Fails while the owner is deleted or lacks a right.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct Resume(pub Kind, pub String);
+
+/// The only request that changes an owner. The answer is the former owner. Needs format 5.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct SetOwner {
+    pub kind: Kind,
+    pub name: String,
+    /// `None` stands for the caller. Only an administrator names another user.
+    pub user: Option<String>,
+}
 
 /// Moves a trigger's cursors back. The trigger then sends the events from there on again, in order.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]

@@ -19,7 +19,9 @@ use ops::admin::dead_letters::LetterQuery;
 use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSources, NewJob, StartedJob};
 use ops::admin::encryption::Encryption;
 use ops::admin::events::Kind;
-use ops::admin::events::shapes::{NewPause, NewTrigger, NewWebhook, SavedTrigger, SavedWebhook, TestedEvents, Trigger};
+use ops::admin::events::shapes::{
+    NewOwner, NewPause, NewTrigger, NewWebhook, SavedTrigger, SavedWebhook, TestedEvents, Trigger,
+};
 use ops::admin::events::shapes::{TriggerReplay, TriggerTest, Webhook, WebhookAttempts, WebhookRotation, WebhookTest};
 use ops::admin::exchanges::{Exchange, NewExchange};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
@@ -364,6 +366,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Resumes a paused or stopped trigger.
     resume_trigger: POST "/v1/triggers/{name}/resume", Connect, [NAMESPACE] =
         call.admin()?.resume_definition(call.namespace(), Kind::Trigger, call.name()).await;
+    /// Gives a trigger another owner, with whose rights it also sends the events that have waited.
+    set_trigger_owner: POST "/v1/triggers/{name}/owner", Connect, [NAMESPACE] (owner: NewOwner) =
+        call.admin()?.set_definition_owner(call.namespace(), Kind::Trigger, call.name(), owner).await;
     /// Starts a job that gives a trigger's dead letters another try.
     redrive_trigger: POST "/v1/triggers/{name}/redrive", Connect, [NAMESPACE] (job: NewJob) -> StartedJob =
         call.admin()?.redrive_definition(call.namespace(), Kind::Trigger, call.name(), job).await;
@@ -395,6 +400,9 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Resumes a paused or stopped webhook.
     resume_webhook: POST "/v1/webhooks/{name}/resume", Connect, [NAMESPACE] =
         call.admin()?.resume_definition(call.namespace(), Kind::Webhook, call.name()).await;
+    /// Gives a webhook another owner, with whose rights it also sends the events that have waited.
+    set_webhook_owner: POST "/v1/webhooks/{name}/owner", Connect, [NAMESPACE] (owner: NewOwner) =
+        call.admin()?.set_definition_owner(call.namespace(), Kind::Webhook, call.name(), owner).await;
     /// Starts a job that gives a webhook's dead letters another try.
     redrive_webhook: POST "/v1/webhooks/{name}/redrive", Connect, [NAMESPACE] (job: NewJob) -> StartedJob =
         call.admin()?.redrive_definition(call.namespace(), Kind::Webhook, call.name(), job).await;

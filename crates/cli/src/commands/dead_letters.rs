@@ -130,6 +130,9 @@ pub(super) struct Orders {
 pub struct Redrive {
     #[command(flatten)]
     source: Source,
+    /// Only letters that go back to these names, such as orders,refunds; required for Kafka's dead letters
+    #[arg(long = "destination", value_name = "NAME", value_delimiter = ',')]
+    destinations: Option<Vec<String>>,
     /// Include letters with three earlier redrives; with --offset, also letters that an earlier job has taken
     #[arg(long)]
     force: bool,
@@ -175,8 +178,9 @@ impl DeadLettersCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
             DeadLettersCommand::List(list) => list.run(),
-            DeadLettersCommand::Redrive(Redrive { source, force, orders }) => {
-                orders.run("Redrive", "dead-letters/redrive", NewJob { force: Some(*force), ..source.job() })
+            DeadLettersCommand::Redrive(Redrive { source, destinations, force, orders }) => {
+                let job = NewJob { destinations: destinations.clone(), force: Some(*force), ..source.job() };
+                orders.run("Redrive", "dead-letters/redrive", job)
             }
             DeadLettersCommand::Discard(Discard { source, orders }) => {
                 orders.run("Discard", "dead-letters/discard", source.job())
@@ -273,6 +277,9 @@ impl Orders {
         if !self.yes {
             let preview = start(true)?.preview;
             tell_inline!("{}", preview_text(&preview));
+            if preview.warnings.contains(&JobWarning::UnverifiedDestinations) {
+                return Err(CommandError::failed("the redrive needs --destination"));
+            }
             confirm(&format!("{verb} {}?", counted(preview.count, "message")))?;
         }
         let mut job = start(false)?.job.ok_or_else(|| CommandError::failed("the broker started no job"))?;
@@ -309,6 +316,9 @@ fn preview_text(preview: &JobPreview) -> String {
     text.extend(preview.warnings.iter().map(|warning| match warning {
         JobWarning::EveryGroupReadsAgain => "Every group of the destination reads these messages again.\n",
         JobWarning::MayRepeat => "A crash during the job can repeat some messages.\n",
+        JobWarning::UnverifiedDestinations => {
+            "Clients can forge these destinations. Name the right ones with --destination."
+        }
         JobWarning::NoConsumer => "A destination has no consumer.\n",
         JobWarning::MayNotFit => "A destination's length limit is too low. The rest stays in the source.\n",
     }));

@@ -15,6 +15,8 @@ use ops::admin::{AdminError, Result};
 use serde_json::{Value, json};
 
 const RATE: Field = Field::text("rate", ("Messages in a second", "每秒消息数")).example("500");
+const DESTINATIONS: Field =
+    Field::text("destinations", ("Only to these destinations", "仅限这些去向")).example("orders,refunds");
 const FORCE: Field = Field::new(
     "force",
     ("Include letters with three earlier redrives", "包含已重投三次的死信"),
@@ -32,9 +34,12 @@ pub static ACTIONS: &[Action] = &[
             "Starts a job that sends the dead letters back to where they died.",
             "启动一个任务，把死信送回它们失败的地方。",
         ),
-        fields: &[RATE, FORCE],
+        fields: &[DESTINATIONS, RATE, FORCE],
         operation: "redrive",
-        command: |it| command(it, if it.get("force") == "yes" { "redrive --force" } else { "redrive" }),
+        command: |it| match it.get("force") {
+            "yes" => command(it, "redrive --force --destination={destinations}"),
+            _ => command(it, "redrive --destination={destinations}"),
+        },
         ..JOB
     },
     Action {
@@ -87,6 +92,7 @@ fn body(input: &Input) -> std::result::Result<Value, Fault> {
         (kind(input)): input.get("name"),
         "to": input.optional("to"),
         "reason": input.optional("reason"),
+        "destinations": input.optional("destinations").map(|list| Vec::from_iter(list.split(',').map(str::trim))),
         "partition": input.number("partition")?,
         "offsets": offset.map(|offset| [offset]),
         "rate": input.number("rate")?,
@@ -116,6 +122,10 @@ fn preview(view: &View, answer: Value) -> Result<Markup> {
         JobWarning::MayRepeat => {
             ("A crash during the job can repeat some messages.", "任务期间若发生崩溃，部分消息可能重复。")
         }
+        JobWarning::UnverifiedDestinations => (
+            "Clients can forge these destinations. Enter the ones that may get letters.",
+            "客户端可以伪造这些去向。请填写允许接收死信的去向。",
+        ),
         JobWarning::NoConsumer => ("A destination has no consumer.", "有目标队列没有消费者。"),
         JobWarning::MayNotFit => (
             "A destination's length limit is too low. The rest stays here.",

@@ -88,6 +88,20 @@ pub static ACTIONS: &[Action] = &[
         ..TRIGGER
     },
     Action {
+        id: "set-trigger-owner",
+        title: ("Change the owner", "更改所有者"),
+        effect: (
+            "The trigger acts with the new owner's rights, also for the events that a denial has held back.",
+            "触发器将以新所有者的权限运行，因权限被拒而积压的事件也会发出。",
+        ),
+        risk: Risk::Disrupts,
+        fields: &[Field::text("user", ("New owner", "新所有者")).required()],
+        operation: "set_trigger_owner",
+        body: |it| Ok(json!({ "user": it.get("user") })),
+        command: |it| it.line("trigger set-owner {name} {user} --namespace={ns}"),
+        ..TRIGGER
+    },
+    Action {
         id: "resume-trigger",
         title: ("Resume", "恢复"),
         effect: ("The trigger continues where it stopped.", "触发器将从停止的位置继续。"),

@@ -85,6 +85,20 @@ pub static ACTIONS: &[Action] = &[
         ..WEBHOOK
     },
     Action {
+        id: "set-webhook-owner",
+        title: ("Change the owner", "更改所有者"),
+        effect: (
+            "The webhook acts with the new owner's rights, also for the events that a denial has held back.",
+            "Webhook 将以新所有者的权限运行，因权限被拒而积压的事件也会发出。",
+        ),
+        risk: Risk::Disrupts,
+        fields: &[Field::text("user", ("New owner", "新所有者")).required()],
+        operation: "set_webhook_owner",
+        body: |it| Ok(json!({ "user": it.get("user") })),
+        command: |it| it.line("webhook set-owner {name} {user} --namespace={ns}"),
+        ..WEBHOOK
+    },
+    Action {
         id: "resume-webhook",
         title: ("Resume", "恢复"),
         effect: ("The endpoint gets the waiting events.", "端点将收到等待中的事件。"),

@@ -67,7 +67,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let targets = Vec::from_iter(it.targets.iter().map(ToString::to_string)).join("\n");
     let is_running = it.state == DeliveryState::Running;
     let buttons = html! {
-        (button(view, "delete-trigger", &this))
+        (button(view, "delete-trigger", &this)) (button(view, "set-trigger-owner", &this))
         @if it.dead_letters > 0 { (button(view, "redrive", &letters)) }
         (button(view, "replay-trigger", &this))
         (button(view, "change-trigger", &[this[0], ("pattern", &pattern), ("targets", &targets)]))

@@ -66,7 +66,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         _ => attempts(view, &view.ask("webhook_attempts").name(&it.name).get::<WebhookAttempts>().await?.attempts),
     };
     let buttons = html! {
-        (button(view, "delete-webhook", &this))
+        (button(view, "delete-webhook", &this)) (button(view, "set-webhook-owner", &this))
         @if it.dead_letters > 0 { (button(view, "redrive", &letters)) }
         (button(view, "rotate-webhook", &this)) (change(view, &it))
         @if matches!(it.state, DeliveryState::Paused | DeliveryState::Stopped) {

@@ -17,6 +17,8 @@ use std::collections::BTreeMap;
 pub const TARGET: &str = "refusal";
 /// The `tracing` target of audit lines, which have no rate limit.
 pub const AUDIT_TARGET: &str = "audit";
+/// The text of [`Requester::took`].
+pub const TOOK_MESSAGES: &str = "read and removed messages";
 /// A longer name is cut, and ends with `...`.
 pub const TEXT_BYTES_MAX: usize = 256;
 
@@ -92,6 +94,13 @@ impl Requester<'_> {
     #[cold]
     pub fn viewed(&self, object: impl Display) {
         self.audit("view", &object, &"viewed messages", &Values::default());
+    }
+
+    /// Writes the audit line of messages that an operator took out of a queue. The line is a change, but the node
+    /// counts its repeats as it counts views, because a consumer over HTTP would otherwise bury the log.
+    #[cold]
+    pub fn took(&self, object: impl Display) {
+        self.changed(object, TOOK_MESSAGES);
     }
 
     /// Writes the audit line of a login to the console.

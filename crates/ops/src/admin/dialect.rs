@@ -205,6 +205,10 @@ pub trait LetterDialect: Send + Sync {
     /// A topic of this name may hold the protocol's dead letters.
     fn claims(&self, topic: &str) -> bool;
 
+    /// True if a client can choose where its record goes back to. A redrive writes with its owner's rights, and a
+    /// stored record does not name its writer, so that owner must then name the destinations.
+    fn has_forgeable_destinations(&self) -> bool;
+
     /// The consequences of every redrive.
     fn warnings(&self) -> &'static [JobWarning];
 

@@ -379,9 +379,10 @@ impl Admin {
                 break;
             }
         }
-        // A take counts as a view, whose repeats share one entry, because consumers over HTTP would bury the log.
-        if !messages.is_empty() {
-            self.audit_view(namespace, format_args!("queue {queue}"));
+        match how {
+            _ if messages.is_empty() => {}
+            Some(_) => self.trusted(namespace).requester().took(format_args!("queue {queue}")),
+            None => self.audit_view(namespace, format_args!("queue {queue}")),
         }
         if let Some(how) = how {
             // Nothing may fail or wait after this line, or the caller could lose settled messages.

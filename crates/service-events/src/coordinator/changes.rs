@@ -3,7 +3,9 @@
 //!
 //! Owns: their rights, their bounds, and the search for circles. Must not know: how queues come to be (`saving.rs`).
 //!
-//! Invariant: every change gives the definition a new revision, so no round of an earlier revision passes.
+//! Invariants:
+//! - Every change gives the definition a new revision, so no round of an earlier revision passes.
+//! - Only [`SetOwner`] gives an existing definition another owner.
 
 use super::queries::not_found;
 use super::store::{Body, Definition, Entry, Id, Run, cursors_key, pair_bytes};
@@ -11,8 +13,9 @@ use super::{Call, Decided, Events, cut};
 use crate::definitions::{Cause, Destination, Kind, Owner, PARTITIONS_MAX, PER_NAMESPACE_MAX, Pause, Secrets};
 use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_name};
 use crate::pattern::Pattern;
-use crate::requests::SetPause;
 use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
+use crate::requests::{SetOwner, SetPause};
+use kernel::api::account::Account;
 use kernel::api::coordinator::{Decision, InlineCommand, KvPair, PaidBy};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::Topic;
@@ -51,6 +54,20 @@ fn require_rights(call: &Call, id: &Id, missing: Option<String>) -> Result<(), E
     let Some(right) = missing else { return Ok(()) };
     call.ctx.refused(id, "permission", format_args!("access denied: the user lacks the right to {right}"));
     Err(EventsError::Denied(format!("the {id} needs the right to {right}")))
+}
+
+fn set_owner_hint(id: &Id) -> String {
+    format!("`polylog {} set-owner {}` chooses another owner", id.kind, id.name)
+}
+
+fn needs_other_owner(id: &Id, pause: &Pause) -> EventsError {
+    EventsError::Conflict(format!("the {id} cannot work: {}; {}", pause.reason, set_owner_hint(id)))
+}
+
+/// A later user with the name of a deleted owner is another user.
+fn check_owner_exists(id: &Id, definition: &Definition) -> Result<(), EventsError> {
+    let pause = definition.pause.as_ref().filter(|pause| pause.cause == Cause::OwnerDeleted);
+    pause.map_or(Ok(()), |pause| Err(needs_other_owner(id, pause)))
 }
 
 fn check_trigger(trigger: &Trigger) -> Result<(), String> {
@@ -174,21 +191,66 @@ impl Events {
     pub(super) fn resume(&mut self, call: &Call, Resume(kind, name): Resume) -> Decided {
         let (id, entry) = self.changeable(call, kind, name, Action::AlterSettings)?;
         let mut definition = entry.definition.clone();
-        let causes =
-            [definition.pause.take(), entry.authorized_owner.clone().err()].map(|pause| pause.map(|it| it.cause));
-        match causes {
-            [None, None] => Ok(call.answer::<Resume>((), Decision::default())),
-            [_, Some(Cause::Partitions)] => {
+        check_owner_exists(&id, &definition)?;
+        match entry.authorized_owner.as_ref().err() {
+            None if definition.pause.take().is_none() => Ok(call.answer::<Resume>((), Decision::default())),
+            None => Ok(self.keep::<Resume>(call, &id, definition)),
+            Some(Pause { cause: Cause::Partitions, .. }) => {
                 Err(EventsError::Invalid(format!("a trigger's topic has at most {PARTITIONS_MAX} partitions")))
             }
-            [_, Some(Cause::Mirror)] => Err(EventsError::Invalid(format!("resume the {kind} at the home site"))),
-            [Some(Cause::OwnerDeleted), _] | [_, Some(_)] => {
-                require_rights(call, &id, definition.missing_right(&call.ctx))?;
-                definition.owner = Owner::of(&call.ctx);
-                self.check_capacity(&id, &definition, 0)?;
-                Ok(call.answer::<Resume>((), self.owned_by_caller(call, &id, definition)))
+            Some(Pause { cause: Cause::Mirror, .. }) => {
+                Err(EventsError::Invalid(format!("resume the {kind} at the home site")))
             }
-            [Some(_), None] => Ok(self.keep::<Resume>(call, &id, definition)),
+            Some(pause) => Err(needs_other_owner(&id, pause)),
+        }
+    }
+
+    pub(super) fn set_owner(&mut self, call: &Call, SetOwner { kind, name, user }: SetOwner) -> Decided {
+        let (id, entry) = self.changeable(call, kind, name, Action::AlterSettings)?;
+        let mut definition = entry.definition.clone();
+        let mut owner = Owner::of(&call.ctx);
+        if user.is_some() && user != owner.user {
+            if !call.ctx.may(Resource::Node, Action::Alter) {
+                return Err(EventsError::Denied(format!("only an administrator gives the {id} to another user")));
+            }
+            owner = Owner { user, address: None };
+        }
+        let former = std::mem::replace(&mut definition.owner, owner);
+        definition.pause.take_if(|pause| pause.cause == Cause::OwnerDeleted);
+        self.check_owner_rights(&id, &definition).map_err(|pause| EventsError::Denied(pause.reason))?;
+        self.check_capacity(&id, &definition, 0)?;
+        Ok(call.answer::<SetOwner>(former, self.charged_to_owner(call, &id, definition)))
+    }
+
+    /// Lets a changed definition keep the owner that it had `before`.
+    ///
+    /// Only an administrator changes another user's definition. The targets of any other user would go on getting
+    /// events under the owner's rights after a denial of that user.
+    pub(super) fn keep_owner(
+        &self,
+        call: &Call,
+        id: &Id,
+        before: Definition,
+        body: Body,
+    ) -> Result<Definition, EventsError> {
+        check_owner_exists(id, &before)?;
+        let caller = Owner::of(&call.ctx);
+        if caller.user == before.owner.user {
+            return Ok(Definition { owner: caller, body, ..before });
+        }
+        if !call.ctx.may(Resource::Node, Action::Alter) {
+            let text = format!("only the owner and administrators change the {id}; {}", set_owner_hint(id));
+            return Err(EventsError::Denied(text));
+        }
+        let changed = Definition { body, ..before };
+        self.check_owner_rights(id, &changed).map_err(|pause| needs_other_owner(id, &pause))?;
+        Ok(changed)
+    }
+
+    fn check_owner_rights(&self, id: &Id, definition: &Definition) -> Result<(), Pause> {
+        match self.maintenance.authorized_owner(&self.access, &self.catalog, id, definition) {
+            Err(pause) if pause.cause == Cause::Rights => Err(pause),
+            _ => Ok(()),
         }
     }
 
@@ -239,8 +301,9 @@ impl Events {
         call.answer::<R>((), Decision { pairs, accounts, ..Decision::default() })
     }
 
-    pub(super) fn owned_by_caller(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
-        let accounts = BTreeMap::from([(id.key(), PaidBy::Account(kernel::api::account::Account::of(&call.ctx)))]);
+    pub(super) fn charged_to_owner(&mut self, call: &Call, id: &Id, definition: Definition) -> Decision {
+        let account = Account { namespace: id.namespace, user: definition.owner.user.as_deref().map(Arc::from) };
+        let accounts = BTreeMap::from([(id.key(), PaidBy::Account(account))]);
         Decision { pairs: vec![self.revised(call.now, id, definition)], accounts, ..Decision::default() }
     }
 

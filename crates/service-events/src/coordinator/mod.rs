@@ -23,7 +23,7 @@ mod store;
 use crate::definitions::EVENTS;
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, FIRST_CHANGE, FIRST_VOLATILE, Follow};
 use crate::requests::{ListTriggers, ListWebhooks, Purge, PutTrigger, PutWebhook, Replay, Report, Request, Resume};
-use crate::requests::{Rotate, SetPause, WORDS_BYTES_MAX};
+use crate::requests::{Rotate, SetOwner, SetPause, WORDS_BYTES_MAX};
 use crate::round::TriggerRound;
 use bytes::Bytes;
 use followers::Followers;
@@ -130,6 +130,7 @@ impl Events {
             Delete::NUMBER => self.delete(call, read(body)?),
             SetPause::NUMBER => self.set_pause(call, read(body)?),
             Resume::NUMBER => self.resume(call, read(body)?),
+            SetOwner::NUMBER => self.set_owner(call, read(body)?),
             Replay::NUMBER => self.replay(call, read(body)?),
             Rotate::NUMBER => self.rotate(call, read(body)?),
             Purge::NUMBER => self.purge(call),

@@ -9,7 +9,7 @@
 use super::changes::queue_deletion;
 use super::store::{Body, Definition, Id, cursors_pair};
 use super::{Acting, Call, Decided, Events};
-use crate::definitions::{Cause, Destination, Owner, Trigger, dead_queue_settings};
+use crate::definitions::{Destination, Owner, Trigger, dead_queue_settings};
 use crate::requests::{EventsError, PutTrigger, Saved};
 use kernel::api::coordinator::{Decision, InlineCommand, InlineResult};
 use kernel::api::error::CoordinatorError;
@@ -114,10 +114,11 @@ impl Events {
     pub(super) fn begin_saving(&mut self, call: &Call, id: Id, before: Option<Definition>, body: Body) -> Decided {
         let is_created = before.is_none();
         let now_ms = call.now.wall_ms;
-        let (created_ms, pause) = before.map_or((now_ms, None), |before| (before.created_ms, before.pause));
-        let pause = pause.filter(|pause| pause.cause != Cause::OwnerDeleted);
-        let definition =
-            Definition { owner: Owner::of(&call.ctx), pause, revision: now_ms, created_ms, changed_ms: now_ms, body };
+        let owner = Owner::of(&call.ctx);
+        let definition = match before {
+            Some(before) => self.keep_owner(call, &id, before, body)?,
+            None => Definition { owner, pause: None, revision: now_ms, created_ms: now_ms, changed_ms: now_ms, body },
+        };
         let new_run = definition.trigger().filter(|(_, run)| !self.store.buses.contains_key(&TopicId(run.topic)));
         self.check_capacity(&id, &definition, new_run.map_or(0, |(_, run)| run.starts.len()))?;
         let saving = Box::new(Saving { call: call.clone(), id, definition, is_created, is_declaring: false });
@@ -159,7 +160,7 @@ impl Events {
     fn end_saving(&mut self, Saving { call, id, definition, is_created, .. }: Saving) -> Decision {
         let has_cursors = |topic: &TopicId| self.store.buses.get(topic).is_some_and(|bus| bus.cursors.contains_key(&0));
         let first_cursors = definition.topic().filter(|topic| !has_cursors(topic));
-        let mut decision = self.owned_by_caller(&call, &id, definition);
+        let mut decision = self.charged_to_owner(&call, &id, definition);
         decision.pairs.extend(first_cursors.map(|topic| cursors_pair(topic, 0, &BTreeMap::new())));
         // Both kinds of request have the same answer.
         call.answer::<PutTrigger>(Saved { is_created }, decision)

@@ -81,6 +81,18 @@ impl Pattern {
     }
 }
 
+impl Undecided {
+    /// True for the text of any variant. Dead letters store these texts, so a former text must stay known here.
+    pub(crate) fn is_described_by(text: &[u8]) -> bool {
+        let next = |why: &Undecided| match why {
+            Undecided::BadValue => Some(Undecided::TooComplex),
+            Undecided::TooComplex => Some(Undecided::TooCostly),
+            Undecided::TooCostly => None,
+        };
+        std::iter::successors(Some(Undecided::BadValue), next).any(|why| why.to_string().as_bytes() == text)
+    }
+}
+
 impl Node {
     fn matches(&self, field: Option<&Field<'_>>, steps: &mut Steps) -> Result<bool, Undecided> {
         let has_members = !self.members.is_empty() || !self.alternatives.is_empty();

@@ -14,7 +14,7 @@
 
 use crate::definitions::{Destination, HOPS_MAX, ORIGIN, Owner};
 use crate::event::Event;
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, Undecided};
 use crate::requests::{ActiveTrigger, Position, WORDS_BYTES_MAX};
 use crate::transform::{Output, Transform};
 use bytes::Bytes;
@@ -37,6 +37,8 @@ const TRIGGER: &[u8] = b"trigger";
 const ERROR: &[u8] = b"trigger-error";
 const TARGET: &[u8] = b"trigger-target";
 const TARGET_INDEX: &[u8] = b"trigger-target-index";
+/// The error of a letter whose match was undecided at first, and has failed in a redrive.
+const NO_MATCH: &str = "the event does not match the pattern";
 /// Overrides a record's key as its routing key.
 const SUBJECT: &[u8] = b"subject";
 /// These headers describe data that a transform replaces.
@@ -144,6 +146,19 @@ impl Rule {
         let found = [index].into_iter().chain(0..self.targets.len()).find(is_same);
         found.or((index < self.targets.len()).then_some(index)).map(|index| index as u8)
     }
+
+    /// The reason why a letter that has never passed the pattern still does not. `None` lets the letter go on.
+    pub fn mismatch_of(&self, letter: &Record<'_>, event: &Event<'_>) -> Option<Failure> {
+        let error = header(letter, ERROR)?;
+        if error != NO_MATCH.as_bytes() && !Undecided::is_described_by(error) {
+            return None;
+        }
+        match self.pattern.matches(event) {
+            Ok(true) => None,
+            Ok(false) => Some(Failure::rejected(NO_MATCH)),
+            Err(why) => Some(Failure::rejected(why)),
+        }
+    }
 }
 
 fn header<'a>(record: &Record<'a>, wanted: &[u8]) -> Option<&'a [u8]> {
@@ -190,7 +205,8 @@ impl<'a> Original<'a> {
         let mut copy =
             EventCopy { source, target, made_ms, fanout, original, transformed: None, read_bytes: 0, failure };
         let transform = target.and_then(|index| rule.targets.get(usize::from(index))?.1.as_ref());
-        if self.hops >= HOPS_MAX {
+        // A publisher can set `hops`, which therefore must not hide that the match was undecided.
+        if self.hops >= HOPS_MAX && copy.failure.is_none() {
             let reason = format_args!("the event has reached {HOPS_MAX} hops, and seems to go round in a circle");
             copy.failure = Some(Failure::new(SettleReason::Failed, reason));
         } else if self.hops > 1 && fanout > FANOUT_MAX {

@@ -6,9 +6,11 @@
 //! ```
 //! Owns: the consumer of one trigger's queue, and its leases. Must not know: who moved the letters there.
 //!
-//! A dead letter is not matched again. It goes to the one target that had failed, through that target's current
-//! transform, and another failure makes a new dead letter. A queue has no cursor, so the round that stores the copy
-//! acknowledges the letter instead. Both share one frame of the WAL, and a crash neither loses nor repeats the letter.
+//! A dead letter goes to the one target that had failed, through that target's current transform, and another failure
+//! makes a new dead letter. A letter whose match was undecided must first pass the current pattern.
+//!
+//! A queue has no cursor, so the round that stores the copy acknowledges the letter instead. Both share one frame of
+//! the WAL, and a crash neither loses nor repeats the letter.
 
 use super::copies::{EventCopy, Failure, Original, Rule, Source};
 use super::packing::RoundContext;
@@ -193,7 +195,10 @@ impl Redrive {
         let offset = delivery.lease.handle.key;
         let event = Event::read(&record, event::Position { topic, partition: 0, offset, timestamp_ms });
         let target = rule.target_of(&record, delivery.origin);
-        let failure = target.is_none().then(|| Failure::rejected("the message names no target of the trigger"));
+        let failure = match target {
+            Some(_) => rule.mismatch_of(&record, &event),
+            None => Some(Failure::rejected("the message names no target of the trigger")),
+        };
         let original = Original::new(event, record, delivery.origin, now.wall_ms).redriven();
         original.copy(rule, Source::Letter(delivery.lease), target, failure)
     }

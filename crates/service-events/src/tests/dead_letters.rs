@@ -50,7 +50,7 @@ fn delete_queue(world: &mut World, name: &str) {
 /// Moves all dead letters as a redrive job does.
 fn redrive(world: &mut World) {
     world.settle();
-    let request = Move { queue: DEAD.into(), offsets: (0..10).collect(), to: MoveTo::Redrive("trigger.t".into()) };
+    let request = Move { queue: DEAD.into(), offsets: (0..12).collect(), to: MoveTo::Redrive("trigger.t".into()) };
     assert!(matches!(world.ask(ShardId::META, Command::Move(Box::new(request))), Reply::Moved(Ok(_))));
 }
 
@@ -235,4 +235,23 @@ fn a_user_with_many_triggers_spends_only_its_own_part_of_the_copies() {
     }
     publish_nearly_spent(&mut world);
     assert_eq!((world.take("healthy").len(), world.take("eves").len()), (2, 0));
+}
+
+#[test]
+fn a_redrive_sends_an_undecided_event_only_once_the_pattern_matches() {
+    let mut world = world_with(|_| to_queue("healthy"));
+    let zeros = "0,".repeat(70_000);
+    let late = r#"{"specversion":"1.0","id":"1","source":"s","type":"t","hops":99,"data":{"tenant":"a","x":1e999}}"#;
+    let mut late = record(late);
+    late.headers.push(("content-type".into(), Some("application/cloudevents+json".into())));
+    let events = [record(&format!(r#"{{"tenant":"a","x":[{zeros}0]}}"#)), record(r#"{"tenant":"a","x":1e999}"#), late];
+    let of_tenant = r#"{"data":{"tenant":["b"]}}"#;
+    world.put(trigger("t", "bus", of_tenant, [to_queue("healthy")]));
+    world.append("bus", 0, batch::build(&events, Numbering::NONE));
+    world.settle();
+    for (pattern, count) in [(of_tenant, 0), (r#"{"type":["other"]}"#, 0), (of_tenant, 0), ("{}", 3)] {
+        world.put(trigger("t", "bus", pattern, [to_queue("healthy")]));
+        redrive(&mut world);
+        assert_eq!(world.take("healthy").len(), count, "{pattern}");
+    }
 }

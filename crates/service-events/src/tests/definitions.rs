@@ -4,7 +4,7 @@
 use super::world::{World, bodies, to_queue, to_topic, trigger};
 use crate::definitions::{Cause, Destination, Kind, Sealed, Target, Webhook};
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, Follow, ListTriggers, Purge};
-use crate::requests::{PutWebhook, Resume, Rotate};
+use crate::requests::{PutWebhook, Resume, Rotate, SetOwner};
 use kernel::Command;
 use kernel::api::command::TopicSettings;
 use kernel::api::queue::{Lifetime, QueueSettings};
@@ -23,6 +23,10 @@ fn world() -> World {
 
 fn put_webhook(webhook: Webhook, headers: Option<Vec<(String, Sealed)>>) -> PutWebhook {
     PutWebhook { webhook, secret: Sealed("s".into()), replaces_secret: false, headers, may_change: true }
+}
+
+fn take_over(world: &mut World, user: &str, kind: Kind, name: &str) {
+    world.as_user(user, |world| world.request(&SetOwner { kind, name: name.into(), user: None })).unwrap();
 }
 
 fn refusal<T>(outcome: Result<T, EventsError>) -> String {
@@ -85,7 +89,10 @@ fn a_new_user_inherits_no_trigger_from_a_deleted_user_of_the_same_name() {
     assert!(world.take("out").is_empty());
     assert_eq!(world.status("t").status.pause.unwrap().cause, Cause::OwnerDeleted);
     world.set_user("bob", Some(LEAST));
-    world.as_user("bob", |world| world.request(&Resume(Kind::Trigger, "t".into()))).unwrap();
+    assert!(refusal(world.request(&Resume(Kind::Trigger, "t".into()))).contains("the owner ann was deleted"));
+    let put = |world: &mut World| world.try_put(trigger("t", "bus", "{}", [to_queue("out")]));
+    assert!(refusal(world.as_user("ann", put)).contains("the owner ann was deleted"));
+    take_over(&mut world, "bob", Kind::Trigger, "t");
     assert_eq!(bodies(&world.take("out")), ["1"]);
     assert_eq!(world.status("t").status.owner.user.as_deref(), Some("bob"));
 }
@@ -185,8 +192,10 @@ fn headers_follow_a_webhook_to_another_url_only_for_the_user_who_gave_them() {
         world.as_user(user, |world| world.request(&put_webhook(Webhook::new("w", url), headers)))
     };
     put(&mut world, "ann", "https://a.example", Some(vec![("authorization".to_owned(), Sealed("h".into()))])).unwrap();
+    take_over(&mut world, "eve", Kind::Webhook, "w");
     put(&mut world, "eve", "https://a.example", None).unwrap();
     assert!(refusal(put(&mut world, "eve", "https://eve.example", None)).starts_with("only the user who gave"));
+    take_over(&mut world, "ann", Kind::Webhook, "w");
     put(&mut world, "ann", "https://b.example", None).unwrap();
     world.set_user("ann", None);
     world.set_user("ann", Some([".*"; 3]));

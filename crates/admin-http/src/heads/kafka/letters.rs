@@ -78,6 +78,10 @@ impl LetterDialect for KafkaLetters {
         !topic.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '-').ends_with("-retry")
     }
 
+    fn has_forgeable_destinations(&self) -> bool {
+        true
+    }
+
     fn warnings(&self) -> &'static [JobWarning] {
         &[JobWarning::EveryGroupReadsAgain, JobWarning::MayRepeat]
     }

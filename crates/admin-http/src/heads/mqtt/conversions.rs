@@ -71,7 +71,7 @@ pub struct MqttCommandTopic {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMqttCommandTopic {
-    /// The MQTT names that the records may have. The default is `#`.
+    /// The MQTT names that the records may have. Without it, an existing filter stays, and a new one is `#`.
     filter: Option<String>,
     /// The number of partitions, if the topic is new.
     partition_count: Option<u32>,
@@ -132,7 +132,9 @@ pub async fn command_topics(admin: &Admin, namespace: &str, query: &Query) -> Re
 
 pub async fn save_command_topic(admin: &Admin, namespace: &str, name: &str, new: NewMqttCommandTopic) -> Result<Saved> {
     let scope = admin.enter(namespace)?;
-    let commands = conversion::CommandTopic { topic: name.to_owned(), filter: new.filter.unwrap_or("#".to_owned()) };
+    let known = bindings(&scope).await?.iter().filter_map(conversion::CommandTopic::of).find(|one| one.topic == name);
+    let filter = new.filter.or(known.map(|known| known.filter)).unwrap_or_else(|| "#".to_owned());
+    let commands = conversion::CommandTopic { topic: name.to_owned(), filter };
     commands.check().map_err(AdminError::invalid)?;
     require_filter(&scope, &commands.filter, Action::Write, "write")?;
     prepare_topic(admin, &scope, name, Action::Read, new.partition_count).await?;
@@ -262,6 +264,7 @@ fn in_own_words(error: QueueError) -> AdminError {
     match error {
         QueueError::Denied { .. } => AdminError::forbidden("the user lacks a right on the topic or on the MQTT names"),
         QueueError::NoTopic | QueueError::NoQueue => AdminError::conflict("the topic is gone, or is an AMQP stream"),
+        QueueError::InUse => AdminError::conflict("another user has made this route; remove it, and create your own"),
         QueueError::Unsupported => AdminError::conflict("the topic shares its name with an exchange of another type"),
         QueueError::Bind(BindError::TooMany { max }) => {
             AdminError::conflict(format!("a vhost has at most {max} recordings and topics of commands"))

@@ -24,6 +24,11 @@ impl LetterDialect for RocketMqDialect {
         topic.starts_with(DEAD_LETTER_PREFIX)
     }
 
+    /// Every letter goes to the group in the name of its dead-letter topic.
+    fn has_forgeable_destinations(&self) -> bool {
+        false
+    }
+
     fn warnings(&self) -> &'static [JobWarning] {
         &[JobWarning::MayRepeat]
     }

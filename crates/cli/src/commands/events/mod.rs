@@ -46,6 +46,18 @@ pub struct Pause {
 }
 
 #[derive(Args, Debug)]
+pub struct SetOwner {
+    #[command(flatten)]
+    it: Named,
+    /// The new owner [default: you; without --login, the operator with every right]
+    #[arg(value_name = "USER", help_heading = None)]
+    owner: Option<String>,
+    /// Do not ask for confirmation
+    #[arg(long, short, help_heading = None)]
+    yes: bool,
+}
+
+#[derive(Args, Debug)]
 pub struct Delete {
     /// Do not ask for confirmation
     #[arg(long, short)]
@@ -91,6 +103,23 @@ impl Named {
 impl Pause {
     fn run(&self, kind: Kind) -> Result<(), CommandError> {
         self.it.call(kind, "POST", "/pause", Some(json!({ "reason": self.reason }))).and_then(|_| self.it.say("paused"))
+    }
+}
+
+impl SetOwner {
+    fn run(&self, kind: Kind) -> Result<(), CommandError> {
+        if !self.yes {
+            let found = self.it.call(kind, "GET", "", None)?;
+            if let Some(reason) = found["reason"].as_str() {
+                tell!("the {kind} does not run: {}", plain(reason));
+            }
+            let former = plain(found["owner"].as_str().unwrap_or("the operator"));
+            let rights = self.owner.as_ref().map_or("your rights".to_owned(), |user| format!("the rights of {user}"));
+            let waiting = counted(found["backlog"].as_u64().unwrap_or(0), "waiting event");
+            confirm(&format!("Let the {kind} of {former} send {waiting} and all later ones with {rights}?"))?;
+        }
+        self.it.call(kind, "POST", "/owner", Some(json!({ "user": self.owner })))?;
+        self.it.say("changed the owner")
     }
 }
 

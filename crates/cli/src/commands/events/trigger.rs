@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog trigger`: creates, tests and controls triggers.
 
-use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
+use super::{Delete, Named, OPERATOR, Pause, Redrive, SetOwner, ago, state_text, unless_zero};
 use crate::commands::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::CommandError;
@@ -44,6 +44,8 @@ pub enum TriggerCommand {
     Pause(Pause),
     /// Continue where the trigger stopped
     Resume(Named),
+    /// Choose the user with whose rights a trigger acts
+    SetOwner(SetOwner),
     /// Send the matching events since a time once more
     Replay(Replay),
     /// Offer the dead letters to their targets again
@@ -126,6 +128,7 @@ impl TriggerCommand {
             }
             TriggerCommand::Pause(pause) => pause.run(KIND),
             TriggerCommand::Resume(it) => it.resume(KIND),
+            TriggerCommand::SetOwner(change) => change.run(KIND),
             TriggerCommand::Replay(replay) => replay.run(),
             TriggerCommand::Redrive(redrive) => redrive.run(KIND),
             TriggerCommand::Delete(delete) => delete.run(KIND),

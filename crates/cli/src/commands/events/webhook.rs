@@ -3,7 +3,7 @@
 //!
 //! Secrets and the values of headers come from standard input, because other users can read a command line.
 
-use super::{Delete, Named, OPERATOR, Pause, Redrive, ago, state_text, unless_zero};
+use super::{Delete, Named, OPERATOR, Pause, Redrive, SetOwner, ago, state_text, unless_zero};
 use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, Shown, parse};
@@ -59,6 +59,8 @@ pub enum WebhookCommand {
     Pause(Pause),
     /// Continue a paused or stopped webhook
     Resume(Named),
+    /// Choose the user with whose rights a webhook acts
+    SetOwner(SetOwner),
     /// Print a new secret; the old secret signs too for a while
     Rotate(Rotate),
     /// Offer the dead letters to the endpoint again
@@ -149,6 +151,7 @@ impl WebhookCommand {
             WebhookCommand::Test(it) => test(it),
             WebhookCommand::Pause(pause) => pause.run(KIND),
             WebhookCommand::Resume(it) => it.resume(KIND),
+            WebhookCommand::SetOwner(change) => change.run(KIND),
             WebhookCommand::Rotate(Rotate { overlap_ms, own_secret, it }) => {
                 let secret = own_secret.then(|| read_line("New secret")).transpose()?;
                 let body = json!({ "secret": secret, "overlap_ms": overlap_ms });

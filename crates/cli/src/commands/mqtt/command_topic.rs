@@ -29,9 +29,9 @@ pub struct Create {
     /// The topic, which is created if it is missing
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// Only MQTT names that match this filter, such as 'site/+/cmd'
-    #[arg(long, default_value = "#")]
-    filter: String,
+    /// Only MQTT names that match this filter, such as 'site/+/cmd' [default: the present filter, or #]
+    #[arg(long)]
+    filter: Option<String>,
     /// The number of partitions, if the topic is new
     #[arg(long, value_name = "COUNT")]
     partitions: Option<u32>,
@@ -53,7 +53,8 @@ impl CommandTopicCommand {
             CommandTopicCommand::Create(Create { name, filter, partitions, place }) => {
                 let body = json!({ "filter": filter, "partition_count": partitions });
                 place.api.call(&format!("topic {name:?}"), "PUT", &place.path(NOUN, name, ""), Some(&body))?;
-                place.api.say("sending commands", &[format!("{name} to {filter}")])
+                let route = filter.as_ref().map_or_else(|| name.clone(), |filter| format!("{name} to {filter}"));
+                place.api.say("sending commands", &[route])
             }
             CommandTopicCommand::List(place) => {
                 let rows: Vec<Value> = place.api.rows("mqtt/command-topics", &place.parameter())?;

@@ -179,6 +179,15 @@ impl QueueOps<'_> {
         if router.check(source.id, destination, &bind.key, &bind.arguments).map_err(QueueError::Bind)? {
             return Ok((0, self.journal.state().routes.last_lsn));
         }
+        // A conversion is changed by binding its new options and unbinding the old ones. By another user, that would
+        // change its maker on the way, and a denial of the first maker would no longer end the conversion.
+        let is_of_other_user = |known: &Binding| {
+            (known.source, known.destination, &known.key) == (source.id, destination, &bind.key)
+                && known.user.as_ref() != ctx.user()
+        };
+        if bind.arguments.converter.is_some() && router.conversions_in(ctx.namespace).any(|it| is_of_other_user(it)) {
+            return Err(QueueError::InUse);
+        }
         let number = router.number_next();
         let is_durable = self.journal.state().routes.binding_survives(source.id, destination);
         if is_durable {

@@ -9,6 +9,7 @@
 
 use super::audit_shares::AuditShares;
 use kernel::telemetry::refusal;
+use kernel::telemetry::refusal::TOOK_MESSAGES;
 use ops::admin::audit::AuditEntry;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -213,7 +214,7 @@ impl State {
     }
 
     fn add(&mut self, mut entry: AuditEntry, at_ms: u64) -> AuditOutcome {
-        if matches!(entry.kind.as_str(), "refusal" | "view") {
+        if matches!(entry.kind.as_str(), "refusal" | "view") || entry.action == TOOK_MESSAGES {
             if !self.repeats.contains_key(&entry) && !self.count_distinct(&entry) {
                 let AuditEntry { kind, result, .. } = entry;
                 let action = "further events beyond the limit of different entries in a minute".to_owned();

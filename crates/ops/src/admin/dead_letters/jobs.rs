@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const RATE_DEFAULT: u32 = 500;
 const RATE_MAX: u32 = 100_000;
 const OFFSETS_MAX: usize = 1_000;
+const DESTINATIONS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 255;
 /// A preview estimates its counts beyond this many messages, or beyond this time.
 const PREVIEW_COUNT_MAX: u64 = 5_000;
@@ -100,6 +101,13 @@ impl Admin {
         if preview.count == 0 && preview.sample_count.is_none() && by == Starter::Operator {
             return Err(AdminError::conflict("no waiting message matches"));
         }
+        if preview.warnings.contains(&JobWarning::UnverifiedDestinations) {
+            let named = Vec::from_iter(BTreeSet::from_iter(preview.plan.iter().flat_map(|row| &row.destination)));
+            return Err(AdminError::invalid(format!(
+                "the letters' headers name the topics {named:?}, but every writer of {name:?} can forge a header. \
+                 List the topics that may get letters in destinations (--destination)"
+            )));
+        }
         progress.job.expected_count = preview.count;
         check_share(scope, &progress.job).await?;
         let created = store::create(scope, self.trusted(namespace), &progress).await;
@@ -107,8 +115,11 @@ impl Admin {
         self.host.wake_jobs();
         progress.job.id = created?;
         let verb = format!("{kind:?}").to_lowercase();
-        let count = preview.count;
-        self.audit_job(namespace, &progress.job, &format!("started: {verb} about {}", counted(count, "message")));
+        let mut change = format!("started: {verb} about {}", counted(preview.count, "message"));
+        if !progress.choice.destinations.is_empty() {
+            change += &format!(" for {}", progress.choice.destinations.join(", "));
+        }
+        self.audit_job(namespace, &progress.job, &change);
         Ok(StartedJob { preview, job: Some(progress.job) })
     }
 
@@ -172,6 +183,11 @@ fn checked(kind: JobKind, new: &NewJob, by: Starter) -> Result<(Choice, u32)> {
     if new.reason.as_ref().is_some_and(|reason| !(1..=NAME_BYTES_MAX).contains(&reason.len())) {
         return Err(AdminError::invalid(format!("a reason has 1 to {NAME_BYTES_MAX} bytes")));
     }
+    let destinations = new.destinations.clone().unwrap_or_default();
+    if destinations.len() > DESTINATIONS_MAX || destinations.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+        let text = format!("destinations has at most {DESTINATIONS_MAX} names of {NAME_BYTES_MAX} bytes");
+        return Err(AdminError::invalid(text));
+    }
     let takes_living = kind == JobKind::Move || by == Starter::Client;
     if kind == JobKind::Move && (new.to.is_none() || new.queue.is_none()) {
         return Err(AdminError::invalid("a move needs the fields queue and to"));
@@ -182,7 +198,7 @@ fn checked(kind: JobKind, new: &NewJob, by: Starter) -> Result<(Choice, u32)> {
     let offsets = Vec::from_iter(BTreeSet::from_iter(new.offsets.iter().flatten().copied()));
     let partition = new.partition.or(new.offsets.as_ref().map(|_| 0));
     let takes_marked = new.force == Some(true) && !offsets.is_empty();
-    Ok((Choice { reason: new.reason.clone(), partition, offsets, takes_living, takes_marked }, rate))
+    Ok((Choice { reason: new.reason.clone(), destinations, partition, offsets, takes_living, takes_marked }, rate))
 }
 
 async fn preview(source: &Source<'_>, progress: &Progress) -> Result<JobPreview> {
@@ -195,6 +211,13 @@ async fn preview(source: &Source<'_>, progress: &Progress) -> Result<JobPreview>
     plan.sort_by_key(|row| std::cmp::Reverse(row.count));
     plan.truncate(PLAN_ROWS_MAX);
     let mut warnings = BTreeSet::new();
+    if let Store::Topic { dialect, .. } = &source.store
+        && progress.job.kind == JobKind::Redrive
+        && dialect.has_forgeable_destinations()
+        && progress.choice.destinations.is_empty()
+    {
+        warnings.insert(JobWarning::UnverifiedDestinations);
+    }
     for row in plan.iter_mut().filter(|row| row.outcome == JobOutcome::Sent) {
         let Some(destination) = &row.destination else { continue };
         row.outcome = probe(source, progress.job.kind, destination).await?;

@@ -94,6 +94,10 @@ pub struct NewJob {
     pub to: Option<String>,
     /// Only dead letters with this reason.
     pub reason: Option<String>,
+    /// Only dead letters that go back to one of these names, at most 100. A redrive of Kafka's dead letters needs this
+    /// field, because every writer of their topic can forge the header that names a destination.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destinations: Option<Vec<String>>,
     /// Only this partition of the topic. With `offsets`, the default is 0.
     pub partition: Option<u32>,
     /// Only these offsets, at most 1,000.
@@ -173,6 +177,8 @@ pub enum JobWarning {
     NoConsumer,
     /// A destination's length limit is too low for all messages. The rest stays in the source.
     MayNotFit,
+    /// The destinations come from headers that clients write. The job starts only with `destinations`.
+    UnverifiedDestinations,
 }
 
 /// Messages with the same destination and the same expected result.

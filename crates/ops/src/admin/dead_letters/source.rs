@@ -34,6 +34,9 @@ pub(super) struct Cursor {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Choice {
     pub reason: Option<String>,
+    /// Empty for all destinations.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub destinations: Vec<String>,
     pub partition: Option<u32>,
     /// Ascending. Empty for all offsets.
     pub offsets: Vec<u64>,
@@ -73,6 +76,10 @@ pub(super) enum Store<'a> {
 
 impl Choice {
     pub fn takes(&self, letter: &DeadLetter) -> bool {
+        let is_named = |destination| self.destinations.contains(destination);
+        if !self.destinations.is_empty() && !letter.destination.as_ref().is_some_and(is_named) {
+            return false;
+        }
         (self.takes_living || letter.reason != ALIVE)
             && self.reason.as_ref().is_none_or(|reason| *reason == letter.reason)
             && self.partition.is_none_or(|partition| partition == letter.partition)

@@ -27,8 +27,9 @@ pub use service_events::definitions::Kind;
 use super::dead_letters::shapes::{NewJob, StartedJob};
 use super::{Admin, AdminError, Result};
 use home_shard::ask;
-use service_events::requests::{Delete, DescribeTrigger, DescribeWebhook, Resume, SetPause};
-use shapes::NewPause;
+use model::format::Format;
+use service_events::requests::{Delete, DescribeTrigger, DescribeWebhook, Resume, SetOwner, SetPause};
+use shapes::{NewOwner, NewPause};
 
 impl Admin {
     /// Deletes a trigger or a webhook, with its waiting events and its dead letters.
@@ -47,11 +48,26 @@ impl Admin {
         Ok(())
     }
 
-    /// If the owner is gone or lacks a right, the caller becomes the owner.
+    /// # Errors
+    /// `Conflict` while the owner is deleted or lacks a right. The text names that right.
     pub async fn resume_definition(&self, namespace: &str, kind: Kind, name: &str) -> Result<()> {
         let scope = self.enter_changing_events(namespace)?;
         ask(&scope, Resume(kind, name.to_owned())).await?;
         self.audit_events(&scope, kind, name, "resumed");
+        Ok(())
+    }
+
+    /// The definition acts with the new owner's rights from now on, also for the events that have waited.
+    ///
+    /// # Errors
+    /// `Forbidden` if the new owner lacks a right, or if a caller who is no administrator names another user.
+    pub async fn set_definition_owner(&self, namespace: &str, kind: Kind, name: &str, new: NewOwner) -> Result<()> {
+        let scope = self.enter_changing_events(namespace)?;
+        self.require_format(Format::V5, "a change of owner")?;
+        let former = ask(&scope, SetOwner { kind, name: name.to_owned(), user: new.user.clone() }).await?;
+        let owners = [former.user.as_deref(), new.user.as_deref().or(scope.ctx.user().map(|user| &**user))];
+        let [from, to] = owners.map(|user| user.map_or("the operator".to_owned(), |user| format!("user {user}")));
+        self.audit_events(&scope, kind, name, format_args!("changed the owner from {from} to {to}"));
         Ok(())
     }
 

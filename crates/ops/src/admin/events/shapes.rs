@@ -187,6 +187,14 @@ pub struct NewPause {
     pub reason: Option<String>,
 }
 
+/// Chooses the user with whose rights a trigger or a webhook acts.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewOwner {
+    /// The default is the caller. Only an administrator names another user.
+    pub user: Option<String>,
+}
+
 /// Makes a trigger read its topic again.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -377,6 +377,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         change-webhook?name=w | mode=structured&rate=77 | webhook?name=w&tab=settings | >77<
         rotate-webhook?name=w | overlap=1h | webhook?name=w&tab=settings | The old secret ends
         resume-webhook?name=w | - | webhooks | Running
+        set-webhook-owner?name=w | user=guest | webhooks | Running
         pause-webhook?name=w | - | webhooks | Paused
         test-webhook?name=w | - | queue?name=webhook.w&tab=messages | &quot;test&quot;
         create-trigger | name=g&topic=t&targets=webhook:w&path=$.id | trigger?name=g | $.id
@@ -384,6 +385,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         pause-trigger?name=g | - | triggers | Paused
         replay-trigger?name=g | from=10m | do/test-trigger?name=g | no records to test
         resume-trigger?name=g | - | triggers | Running
+        set-trigger-owner?name=g | user=guest | triggers | Running
         delete-trigger?name=g | confirm=g | triggers | No triggers yet
         delete-webhook?name=w | confirm=w | webhooks | No webhooks yet
         delete-topic?name=t | confirm=t | topics | !name=t

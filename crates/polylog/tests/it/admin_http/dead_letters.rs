@@ -271,12 +271,15 @@ fn kafkas_letters_return_to_their_partition_and_wait_no_longer() {
     assert_eq!(Client::connect(broker.node.kafka).call(9, &produce).responses[0].partition_responses[0].error_code, 0);
     assert_eq!(reasons(&broker), json!([["lost", { "a.Oops": 1, "given_up": 3 }]]));
     broker.add_user("ann", "management", r#"{"configure":"^$","write":"^$","read":"^lost$"}"#);
-    let id = start(&broker, "ann", "dead-letters/redrive", &json!({ "topic": "lost" }));
+    let id = start(&broker, "ann", "dead-letters/redrive", &lost());
     assert_eq!(ended(&broker, &id)["outcomes"], json!({ "denied": 3, "too_many_redrives": 1 }));
-    assert_eq!(run(&broker, "redrive", &json!({ "topic": "lost", "reason": "a.Oops" })), json!({ "sent": 1 }));
+    assert_eq!(
+        run(&broker, "redrive", &json!({ "topic": "lost", "destinations": ["orders"], "reason": "a.Oops" })),
+        json!({ "sent": 1 })
+    );
     broker.node.kill();
     broker.node = Node::start(&broker.dir.data());
-    let outcomes = run(&broker, "redrive", &json!({ "topic": "lost" }));
+    let outcomes = run(&broker, "redrive", &lost());
     assert_eq!(outcomes, json!({ "sent": 1, "too_many_redrives": 1, "no_destination": 1 }));
     let copies = broker.ok("GET /v1/topics/orders/records?partition=1")["records"].take();
     assert_eq!(each(&copies, "/value/data"), ["spring", "connect"]);
@@ -305,6 +308,41 @@ fn lose(broker: &Broker, keys: std::ops::Range<u32>, body_bytes: usize, compress
     assert_eq!(Client::connect(broker.node.kafka).call(9, &produce).responses[0].partition_responses[0].error_code, 0);
 }
 
+fn lost() -> Value {
+    json!({ "topic": "lost", "destinations": ["orders", "deleted"] })
+}
+
+#[test]
+fn a_forged_header_sends_no_letter_to_a_topic_that_the_operator_has_not_named() {
+    let broker = Broker::start();
+    lose(&broker, 0..1, 1, None);
+    broker.ok("PUT /v1/topics/payouts {}");
+    let forged = |header: &'static str| NewRecord {
+        timestamp_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64,
+        key: None,
+        value: None,
+        headers: vec![(header.into(), Some("payouts".into())), (header.into(), Some("orders".into()))],
+    };
+    let headers = ["kafka_dlt-original-topic", "kafka_original-topic", "__connect.errors.topic", "__dlq.errors.topic"];
+    let forged = batch::build(&headers.map(forged), Numbering::NONE);
+    let mut produce = produce_request("lost", &[b""]);
+    produce.topic_data[0].partition_data[0].records = Some(forged.bytes().clone());
+    Client::connect(broker.node.kafka).call(9, &produce);
+    let payouts = || broker.ok("GET /v1/topics/payouts")["partitions"][0]["end_offset"].take();
+
+    assert_eq!(broker.status("guest", r#"POST /v1/dead-letters/redrive {"topic":"lost","force":true}"#), 400);
+    assert_eq!((run(&broker, "redrive", &lost()), payouts()), (json!({ "sent": 1 }), json!(0)));
+    cli(&broker.node, "dead-letters redrive --topic lost --destination payouts --yes");
+    assert_eq!(payouts(), 4);
+
+    // A queue's letter goes back by the broker's own record of its death, which no header replaces.
+    declare(&broker, "tasks", json!({}));
+    let headers = json!({ "x-death": [{ "queue": "tasks", "reason": "rejected" }], "x-first-death-queue": "tasks" });
+    let message = json!({ "key": "dead", "payload": "x", "properties": { "headers": headers } });
+    broker.ok(&format!("POST /v1/messages {message}"));
+    assert_eq!(broker.status("guest", r#"POST /v1/dead-letters/redrive {"queue":"dead"}"#), 409);
+}
+
 fn returned_keys(broker: &Broker) -> Vec<Value> {
     each(&broker.ok(r#"POST /v1/search {"topic":"orders","value_bytes_max":1}"#)["messages"], "/key/data")
 }
@@ -315,7 +353,7 @@ fn a_redrive_that_a_quota_interrupts_sends_each_letter_once() {
     (0..8).for_each(|key| lose(&broker, key..key + 1, 20_000, None));
     broker.add_user("ann", "management", r#"{"configure":"^$","write":"^orders$","read":"^lost$"}"#);
     broker.ok(r#"POST /v1/quotas {"user":"ann","limits":{"in_bytes_per_s":2000}}"#);
-    let id = start(&broker, "ann", "dead-letters/redrive", &json!({ "topic": "lost" }));
+    let id = start(&broker, "ann", "dead-letters/redrive", &lost());
     let job = || broker.ok(&format!("GET /v1/jobs/{id}"));
     until(|| job()["error"].is_string());
     let sent_count = returned_keys(&broker).len();
@@ -345,7 +383,7 @@ fn a_topics_reader_is_audited_and_cannot_discard_and_force_undoes_a_discard() {
     assert_eq!(reasons(&broker), json!([["lost", { "given_up": 100 - job["finished_count"].as_u64().unwrap() }]]));
 
     assert_eq!(broker.status("guest", r#"POST /v1/dead-letters/redrive {"topic":"lost","offsets":[0]}"#), 409);
-    let forced = json!({ "topic": "lost", "offsets": [0], "force": true });
+    let forced = json!({ "topic": "lost", "destinations": ["orders"], "offsets": [0], "force": true });
     assert_eq!((run(&broker, "redrive", &forced), returned_keys(&broker)), (json!({ "sent": 1 }), vec![json!("0")]));
 }
 
@@ -357,7 +395,7 @@ fn a_redrive_inflates_little_at_once_and_passes_an_unreadable_batch() {
     lose(&broker, 1..2, 16 << 20, Some(Compression::Zstd));
     (2..26).for_each(|key| lose(&broker, key..key + 1, 4 << 20, Some(Compression::Lz4)));
     lose(&broker, 26..27, 1, None);
-    let (outcomes, grown_bytes) = broker.growth(|| run(&broker, "redrive", &json!({ "topic": "lost" })));
+    let (outcomes, grown_bytes) = broker.growth(|| run(&broker, "redrive", &lost()));
     assert_eq!(
         (outcomes, returned_keys(&broker)),
         (json!({ "sent": 2, "refused": 24 }), vec![json!("0"), json!("26")])

@@ -59,7 +59,7 @@ fn a_user_without_a_tag_mends_a_webhook_and_no_secret_shows() {
     publish();
     broker.ok(r#"POST /v1/topics/bus/trim {"before":{"anchor":"end"}}"#);
     fires("trigger-overtaken");
-    broker.ok("POST /v1/triggers/ann/resume");
+    broker.ok("POST /v1/triggers/ann/owner {}");
     until(|| {
         let trigger = broker.ok("GET /v1/triggers/ann");
         trigger["owner"] == "guest" && trigger["lost"].as_u64() > Some(0) && trigger["lost_at_ms"].is_u64()

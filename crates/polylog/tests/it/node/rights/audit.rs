@@ -193,6 +193,7 @@ fn http_leaves_an_entry_for_each_change_and_view_but_no_secret_or_payload() {
         "queue q: created",
         "topic t: viewed messages",
         "queue q: viewed messages",
+        "queue q: read and removed messages",
         "group g: reset the offsets ( -> t:0=1)",
         "group g: reset the offsets (t:0=1 -> t:0=0)",
         "node 0: resumed",

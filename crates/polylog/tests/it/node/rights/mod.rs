@@ -16,6 +16,7 @@ mod kafka_share;
 mod later;
 mod log;
 mod mqtt;
+mod owners;
 mod proxies;
 mod remoting;
 mod sources;

@@ -278,7 +278,7 @@ fn http_refuses_with_the_reason_and_a_redrive_keeps_an_invalid_letter() {
         let headers = vec![("__dlq.errors.topic".into(), Some("t".into()))];
         let letter = |body: &[u8]| batch::NewRecord { headers: headers.clone(), ..record(Some(body)) };
         assert_eq!(super::produce(node, ("lost", 0), &[letter(b"x"), letter(b"2")]), "stored");
-        let id = ok(node, r#"POST /v1/dead-letters/redrive {"topic":"lost"}"#)["job"]["id"].take();
+        let id = ok(node, r#"POST /v1/dead-letters/redrive {"topic":"lost","destinations":["t"]}"#)["job"]["id"].take();
         let outcomes = || ok(node, &format!("GET /v1/jobs/{id}"))["outcomes"].take();
         crate::node::cluster_members::until(json!({ "refused": 1, "sent": 1 }), outcomes);
         assert_eq!(values(node, "t"), ["1", "1", "1", "2"]);
