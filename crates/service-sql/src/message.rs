@@ -101,9 +101,8 @@ pub struct Beat {
     pub jobs_elsewhere: u32,
     /// The worker reaches the place of the tables.
     pub keeps_tables: bool,
-    /// The worker's sessions and jobs run in a Landlock sandbox.
-    #[serde(default)]
-    pub sandboxed: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox. Unknown with a worker or a node of version 0.2.0.
+    pub sandboxed: Option<bool>,
     pub reports: Vec<Reported>,
 }
 
@@ -215,9 +214,8 @@ pub struct SeenWorker {
     pub job_count: u32,
     pub jobs_max: u32,
     pub keeps_tables: bool,
-    /// The worker's sessions and jobs run in a Landlock sandbox.
-    #[serde(default)]
-    pub sandboxed: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox. Unknown with a worker or a node of version 0.2.0.
+    pub sandboxed: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

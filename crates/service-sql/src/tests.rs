@@ -46,7 +46,7 @@ fn worker(name: &str) -> Worker {
         jobs_max: 64,
         jobs_elsewhere: 0,
         keeps_tables: true,
-        sandboxed: true,
+        sandboxed: None,
         reports: Vec::new(),
     };
     Worker { beat, jobs: BTreeMap::new() }

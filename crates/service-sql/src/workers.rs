@@ -33,7 +33,7 @@ pub(crate) struct Worker {
     /// The owner of each job in this home shard, after the latest heartbeat.
     pub owners: Vec<String>,
     pub keeps_tables: bool,
-    pub sandboxed: bool,
+    pub sandboxed: Option<bool>,
     /// The latest heartbeats, newest first.
     beats_us: [Option<u64>; WITNESS_BEATS],
     /// The instance that had this name before. Two live processes must not take the jobs from each other in turn.

@@ -124,9 +124,8 @@ pub struct Heartbeat {
     pub jobs_max: u32,
     /// The worker reaches the broker's own folders, and so can keep tables there.
     pub is_local: bool,
-    /// The worker's sessions and jobs run in a Landlock sandbox.
-    #[serde(default)]
-    pub sandboxed: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox. Unknown with a worker or a node of version 0.2.0.
+    pub sandboxed: Option<bool>,
     /// The jobs that run, and the jobs that have ended since the last answered heartbeat.
     pub jobs: Vec<Report>,
 }

@@ -69,7 +69,7 @@ async fn workers(view: &View<'_>) -> Result<Markup> {
             it.user.as_deref().map_or_else(|| html! { (view.t(("All users", "所有用户"))) }, text::name)
         })
         .text(("Keeps tables", "可写入表"), |it| parts::yes_no(view, it.keeps_tables))
-        .text(("Sandbox", "沙箱"), |it| parts::yes_no(view, it.sandboxed))
+        .text(("Sandbox", "沙箱"), |it| text::maybe(it.sandboxed, |is_on| html! { (parts::yes_no(view, is_on)) }))
         .number(("Jobs", "作业数"), |it| format!("{} / {}", it.job_count, it.jobs_max))
         .number(("Last heartbeat", "最近心跳"), |it| text::moment(view, view.now_ms.saturating_sub(it.silent_ms)))
         .listing(&list, parts::nothing(view, lu::LuCpu, ("No worker runs", "没有工作进程"), sentence, offer)))

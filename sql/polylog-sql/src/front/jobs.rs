@@ -65,8 +65,13 @@ pub async fn beat(worker: Arc<Worker>) -> Result<(), String> {
         let reports = jobs.reports();
         let limit = worker.launch.limits.jobs_max;
         let jobs_max = if worker.places.has_memory() { limit } else { limit.min(reports.len() as u32) };
-        let heartbeat =
-            Heartbeat { instance, jobs_max, is_local: worker.is_local, sandboxed: worker.has_sandbox, jobs: reports };
+        let heartbeat = Heartbeat {
+            instance,
+            jobs_max,
+            is_local: worker.is_local,
+            sandboxed: Some(worker.has_sandbox),
+            jobs: reports,
+        };
         let broker = worker.broker.clone();
         let path = path.clone();
         let answer = tokio::task::spawn_blocking(move || broker.send::<Assignments>("POST", &path, &heartbeat));

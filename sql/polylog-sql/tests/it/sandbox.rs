@@ -5,11 +5,16 @@
 mod child;
 
 use std::fs;
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
 #[test]
 fn a_child_reaches_its_own_folders_and_ports_and_nothing_of_the_broker() {
+    if !child::is_available() {
+        // The harness would hide the output of `eprintln!`.
+        return writeln!(std::io::stderr(), "skipped: the sandbox, because this kernel has no Landlock").unwrap();
+    }
     let data = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("sandbox-{}", std::process::id()));
     let files = ["operator.token", "tables/other/t", "scratch/2/spill", "tables/own/t", "scratch/1/spill"];
     let files = files.map(|name| data.join(name));
@@ -24,16 +29,12 @@ fn a_child_reaches_its_own_folders_and_ports_and_nothing_of_the_broker() {
         child::Sandbox { readable: vec![data.join("tables/own")], writable: vec![data.join("scratch/1")], ports };
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let version = Vec::from_iter(release.split('.').take(2).map(|number| number.parse::<u32>().unwrap()));
-    let is_open = !child::is_available();
     let confined = std::thread::spawn(move || {
         sandbox.enter().unwrap();
-        assert_eq!(files.each_ref().map(|file| fs::read(file).is_ok()), [is_open, is_open, is_open, true, true]);
-        assert_eq!(files.map(|file| fs::write(file, "y").is_ok()), [is_open, is_open, is_open, is_open, true]);
-        assert_eq!(
-            addresses.map(|address| TcpStream::connect(address).is_ok()),
-            [is_open || version < vec![6, 7], true]
-        );
-        assert_eq!(std::process::Command::new("/bin/true").status().is_ok(), is_open);
+        assert_eq!(files.each_ref().map(|file| fs::read(file).is_ok()), [false, false, false, true, true]);
+        assert_eq!(files.map(|file| fs::write(file, "y").is_ok()), [false, false, false, false, true]);
+        assert_eq!(addresses.map(|address| TcpStream::connect(address).is_ok()), [version < vec![6, 7], true]);
+        assert!(std::process::Command::new("/bin/true").status().is_err());
     });
     let outcome = confined.join();
     fs::remove_dir_all(data).unwrap();

@@ -42,9 +42,8 @@ pub struct SqlWorker {
     pub jobs_max: u32,
     /// The worker reaches the place of the tables.
     pub keeps_tables: bool,
-    /// The worker's sessions and jobs run in a Landlock sandbox.
-    #[serde(default)]
-    pub sandboxed: bool,
+    /// The worker's sessions and jobs run in a Landlock sandbox. Unknown with a worker or a node of version 0.2.0.
+    pub sandboxed: Option<bool>,
 }
 
 impl Row for SqlWorker {

@@ -89,7 +89,7 @@ impl Worker {
         };
         let jobs = self.jobs.iter().map(report).collect();
         let heartbeat =
-            json!(Heartbeat { instance: self.instance, jobs_max: 8, is_local: true, sandboxed: true, jobs });
+            json!(Heartbeat { instance: self.instance, jobs_max: 8, is_local: true, sandboxed: None, jobs });
         match send(node, &login(self.user), &format!("POST sql/workers/{}/heartbeat {heartbeat}", self.name)) {
             (200, answer) => self.jobs = serde_json::from_value::<Assignments>(answer).unwrap().jobs,
             (status, answer) => assert_eq!(status, 503, "{answer}"),
