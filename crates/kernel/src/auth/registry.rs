@@ -12,10 +12,10 @@
 //!
 //! Bounds: `ENTRIES_MAX` entries of `ENTRY_BYTES_MAX` each.
 
-use super::access::{Access, check_name};
+use super::access::{Access, check_name, is_disabled};
 use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings};
 use super::rights::Expressions;
-use super::{Action, AuthDecision, CopyOf, KeyWords, Kind, OriginalOf, Pattern, Resource, Rule, audit};
+use super::{Action, AuthDecision, CopyOf, KeyWords, Kind, Names, OriginalOf, Pattern, Resource, Rule, audit};
 use crate::api::command::Ctx;
 use crate::api::coordinator::{Coordinator, CoordinatorCall, Decision, KvPair, Mirroring, Properties, StateStore};
 use crate::api::live_state::HandoverState;
@@ -202,8 +202,13 @@ impl Registry {
                 audit_lines.push(audit::describe(&after.access, &self.key_words, &key, entry.as_ref()));
             }
             if entry.is_none() {
+                let denials = after.denials_replacing(&key);
                 for grant in after.grants_of(&key) {
                     pairs.push(after.pair_of(grant, None));
+                }
+                for (rule, entry) in denials {
+                    audit_lines.push(audit::describe(&after.access, &self.key_words, &rule, entry.as_ref()));
+                    pairs.push(after.pair_of(rule, entry));
                 }
             }
             if let Some(AuthEntry::Namespace(namespace)) = &entry
@@ -369,6 +374,20 @@ impl Registry {
         }
     }
 
+    /// The rules that keep the delayed messages and wills of a disabled user stopped, once `key` has removed that user.
+    /// They deny by default, because such a rule cuts no binding, and neither did the tag.
+    fn denials_replacing(&self, key: &AuthEntryKey) -> Vec<Change> {
+        let AuthEntryKey::User(name) = key else { return Vec::new() };
+        if !self.access.user(name).is_some_and(|account| is_disabled(account)) {
+            return Vec::new();
+        }
+        let rule =
+            Rule { verdict: AuthDecision::DenyByDefault, ..Rule::allow(name, Action::Write, Kind::Topic, Names::Any) };
+        let is_member =
+            |id: &NamespaceId| self.access.grant(*id, name).is_some() || self.access.rule_set(*id, name).is_some();
+        self.access.namespaces().map(|(_, namespace)| namespace.id).filter(is_member).map(|id| rule.put(id)).collect()
+    }
+
     /// The grants and rules that must be removed together with `key`.
     fn grants_of(&self, key: &AuthEntryKey) -> Vec<AuthEntryKey> {
         let (namespace, name) = match key {
@@ -505,7 +524,7 @@ impl StateStore for Registry {
 mod tests {
     use super::*;
     use crate::auth::entries::{NameGrant, Namespace, UserDefinition};
-    use crate::auth::{Names, Principal, decide, documents};
+    use crate::auth::{Principal, decide, documents};
     use crate::limits::capacity::Bound;
     use model::{ConnectionId, Now, RequestId};
 

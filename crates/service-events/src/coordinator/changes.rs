@@ -15,6 +15,7 @@ use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_nam
 use crate::pattern::Pattern;
 use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
 use crate::requests::{SetOwner, SetPause};
+use crate::watch::system_ctx;
 use kernel::api::account::Account;
 use kernel::api::coordinator::{Decision, InlineCommand, KvPair, PaidBy};
 use kernel::auth::{Action, Resource};
@@ -332,6 +333,13 @@ impl Events {
     fn admit(&self, call: &Call, id: &Id, may_change: bool) -> Result<Option<Definition>, EventsError> {
         check_name(&id.name).map_err(EventsError::Invalid)?;
         check_right(call, id, Action::Create)?;
+        // A topic with the name of one of the queues gets that queue's records, and so its sources.
+        let broker = system_ctx(id.namespace, call.ctx.connection);
+        for name in id.queues() {
+            if self.catalog.by_name(&broker, &name).is_some_and(|topic| !topic.may_add_sources(&call.ctx)) {
+                return Err(EventsError::Denied(format!("the {id} needs the right to configure topic {name}")));
+            }
+        }
         match self.store.entries.get(id) {
             Some(_) if !may_change => Err(EventsError::Conflict(format!("the {id} exists already"))),
             Some(entry) => check_right(call, id, Action::AlterSettings).map(|()| Some(entry.definition.clone())),

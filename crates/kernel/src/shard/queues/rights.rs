@@ -49,13 +49,13 @@ impl QueueOps<'_> {
     /// False if a batch for a log holds a record that subscribers would get under a name which the writer is denied.
     ///
     /// A stored record does not name its writer, so the shard must decide before the append. Only the home shard knows
-    /// the subscribers, and only those of this moment. On another shard and in a transaction, any binding counts.
+    /// the subscribers, so on another shard any binding counts.
     #[cold]
     pub(in crate::shard) fn may_feed_aliases(&self, ctx: &Ctx, publish: &Publish) -> bool {
         let Some(partition) = self.journal.state().partitions.get(publish.partition) else { return true };
         let hosted = &partition.hosted;
         let header = publish.batch.header();
-        let has_readers = match hosted.home(partition.id) == self.journal.config().shard && !header.transactional() {
+        let has_readers = match hosted.home(partition.id) == self.journal.config().shard {
             true => self.has_alias_readers(ctx, &hosted.name),
             false => self.has_bindings(hosted, partition.id),
         };

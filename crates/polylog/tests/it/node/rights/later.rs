@@ -70,6 +70,8 @@ enum Meanwhile {
     Nothing,
     Crash,
     UsersDeleted,
+    /// Like `UsersDeleted`, with the tag `disabled` in place of the denial.
+    DisabledUserDeleted,
 }
 
 fn stops_delayed_publishes(meanwhile: Meanwhile) {
@@ -80,8 +82,11 @@ fn stops_delayed_publishes(meanwhile: Meanwhile) {
         for user in ["denied", "kept"] {
             WAYS.iter().for_each(|(way, ask)| ask(&node, user, &format!("{way}-{user}"), delay_s));
         }
-        deny(&node);
-        if meanwhile == Meanwhile::UsersDeleted {
+        match meanwhile {
+            Meanwhile::DisabledUserDeleted => grant(&node, "denied", "tag disabled"),
+            _ => deny(&node),
+        }
+        if matches!(meanwhile, Meanwhile::UsersDeleted | Meanwhile::DisabledUserDeleted) {
             administer(&node, "DELETE /v1/users/denied");
             administer(&node, "DELETE /v1/users/kept");
         }
@@ -118,6 +123,11 @@ fn a_denial_stops_the_messages_that_fell_due_during_a_crash() {
 #[test]
 fn a_denial_stops_delayed_messages_and_wills_after_the_deletion_of_its_user() {
     stops_delayed_publishes(Meanwhile::UsersDeleted);
+}
+
+#[test]
+fn the_deletion_of_a_disabled_user_releases_no_delayed_message_or_will() {
+    stops_delayed_publishes(Meanwhile::DisabledUserDeleted);
 }
 
 #[test]

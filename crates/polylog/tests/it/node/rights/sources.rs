@@ -242,9 +242,29 @@ fn a_trigger_reaches_no_mqtt_name_that_its_owner_is_denied() {
     ["devices", OWN_TOPIC].into_iter().for_each(|name| create(&node, "topic", name));
     let trigger = r#"PUT /v1/triggers/t {"topic":"NAME","targets":[{"topic":"devices"}]}"#;
     assert_eq!(http::attempt(&case(&node, "ann", trigger, OWN_TOPIC)), Ok(true));
+    create(&node, "queue", OWN_QUEUE);
+    assert_eq!(amqp::attempt(&case(&node, "bob", "bind a queue from", OWN_TOPIC)), Ok(true));
+    let mut writer = kafka::connect(&node, "ann");
+    let end = writer.try_open_transaction("id", OWN_TOPIC, &[b"x"]).expect("a plain binding refuses no writer");
+    writer.call(3, &end.with_committed(false));
     let mut device = MqttClient::connect(&node, "");
     device.ask("subscribe 1 devices/#:0");
     Client::connect(node.kafka).produce(OWN_TOPIC, &[b"forged"]);
     until(|| administer(&node, "GET /v1/triggers/t")["dead_letters"] == 1);
     assert_eq!(device.ask("pingreq"), "pingresp");
+}
+
+#[test]
+fn a_trigger_or_a_job_gives_no_source_to_a_topic_that_its_creator_may_not_configure() {
+    let (_dir, node) = start();
+    add_users(&node);
+    ["cards", "trigger.t.dead", "j.errors", "j"].into_iter().for_each(|name| create(&node, "topic", name));
+    grant(&node, "bob", "deny alter_settings topic");
+    for request in [
+        r#"PUT /v1/triggers/t {"topic":"cards","targets":[{"topic":"j"}]}"#,
+        r#"PUT /v1/sql/objects/j {"kind":"sink","statement":"C","topic":"j","inputs":["cards"],"plan":"p"}"#,
+    ] {
+        let (status, text) = http::send(&node, &format!("bob:{SECRET}"), request);
+        assert!(status == 403 && (text.contains("topic trigger.t.dead") || text.contains("j.errors")), "{text}");
+    }
 }
