@@ -68,7 +68,7 @@ impl Directory {
             findings: Vec::new(),
             _lock: lock,
         };
-        if let Err(why) = keys::read_master_key(&path.join(MASTER_KEY_FILE)) {
+        if let Err(why) = keys::check_master_key(path) {
             let consequence = "the broker will not start; without the key, no access key or token can be verified";
             directory.findings.push(Finding::damage(MASTER_KEY_FILE, None, why, consequence));
         }

@@ -12,6 +12,7 @@
 //! - Hash and encryption both cover the user's name, so a credential is useless in another account.
 //! - The master key is durable before the first credential depends on that key.
 
+use crate::fingerprint_file::StoredFingerprint;
 use crate::passwords::is_same;
 use crate::private_file;
 use crate::random;
@@ -42,6 +43,9 @@ pub struct Keyring {
     encryption: LessSafeKey,
     /// The path and the text of a new master key that no credential needs yet.
     unsaved: Mutex<Option<(PathBuf, String)>>,
+    fingerprint: [u8; 16],
+    /// The data directory, and the fingerprint that belongs there.
+    expected: Option<(PathBuf, StoredFingerprint)>,
 }
 
 impl Keyring {
@@ -56,6 +60,28 @@ impl Keyring {
         Ok(Keyring { unsaved: Mutex::new(unsaved), ..Keyring::from_master(master) })
     }
 
+    /// Like [`Keyring::open`], for the data in a directory, which remembers its key.
+    ///
+    /// # Errors
+    /// As for `open`, or the data belongs to another key, or to a key whose file is missing.
+    pub fn open_for(data_dir: &Path, key_file: PathBuf) -> Result<Keyring, String> {
+        let keyring = Keyring::open(Some(key_file.clone()))?;
+        let expected = StoredFingerprint { hash: keyring.fingerprint, key_file };
+        expected.check(data_dir)?;
+        Ok(Keyring { expected: Some((data_dir.to_owned(), expected)), ..keyring })
+    }
+
+    /// Lets the directory remember a key that exists already. Call after recovery: a refused start changes no file.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn store_fingerprint(&self) -> Result<(), String> {
+        self.expected
+            .as_ref()
+            .filter(|_| self.unsaved.lock().is_none())
+            .map_or(Ok(()), |(dir, expected)| expected.write(dir))
+    }
+
     /// Derives the keys from a master key that is durable already.
     pub fn from_master(master: [u8; 32]) -> Keyring {
         let derive = |purpose: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &master), purpose);
@@ -66,6 +92,8 @@ impl Keyring {
             signing: hmac::Key::new(hmac::HMAC_SHA256, derive(b"signing").as_ref()),
             encryption: LessSafeKey::new(encryption),
             unsaved: Mutex::default(),
+            fingerprint: fingerprint(&master),
+            expected: None,
         }
     }
 
@@ -200,6 +228,9 @@ impl Keyring {
         let mut unsaved = self.unsaved.lock();
         if let Some((path, text)) = &*unsaved {
             write_master_key(path, text).map_err(AdminError::unavailable)?;
+            if let Some((dir, expected)) = &self.expected {
+                expected.write(dir).map_err(AdminError::unavailable)?;
+            }
         }
         *unsaved = None;
         Ok(())
@@ -234,12 +265,28 @@ pub fn read_master_key(path: &Path) -> Result<Option<[u8; 32]>, String> {
     }
 }
 
+/// Checks the key file with which the directory's last node ran. A file outside the directory may be absent here.
+///
+/// # Errors
+/// The key is missing or malformed, or does not fit the data.
+pub fn check_master_key(dir: &Path) -> Result<(), String> {
+    let key_file = StoredFingerprint::read(dir).map_or_else(|| dir.join(MASTER_KEY_FILE), |expected| expected.key_file);
+    let key = read_master_key(&key_file)?;
+    if key.is_none() && !key_file.starts_with(dir) {
+        return Ok(());
+    }
+    StoredFingerprint { hash: key.as_ref().map(fingerprint).unwrap_or_default(), key_file }.check(dir)
+}
+
 /// Returns a data directory's master key, after saving the `proposal` in a directory without a key.
 pub fn keep_master_key(dir: &Path, proposal: [u8; 32]) -> Result<[u8; 32], String> {
     let path = dir.join(MASTER_KEY_FILE);
     match read_master_key(&path)? {
-        Some(key) => Ok(key),
-        None => write_master_key(&path, &base64::write(&proposal)).map(|()| proposal),
+        Some(key) => StoredFingerprint { hash: fingerprint(&key), key_file: path }.check(dir).map(|()| key),
+        None => {
+            StoredFingerprint { hash: fingerprint(&proposal), key_file: path.clone() }.check(dir)?;
+            write_master_key(&path, &base64::write(&proposal)).map(|()| proposal)
+        }
     }
 }
 

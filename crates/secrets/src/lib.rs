@@ -4,6 +4,7 @@
 //! Owns: every stored form of a credential, and the files that only their owner may read.
 //! Must not know: connections, settings, or who may do what.
 
+mod fingerprint_file;
 pub mod key_ring;
 pub mod keys;
 pub mod operator_token;

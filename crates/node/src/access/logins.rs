@@ -51,7 +51,11 @@ impl Logins {
             "" => settings.storage.uses_directory().then(|| settings.data_dir.join(MASTER_KEY_FILE)),
             path => Some(path.into()),
         };
-        Logins::with_keyring(settings, Keyring::open(key_file)?)
+        let keyring = match key_file {
+            Some(file) if settings.storage.uses_directory() => Keyring::open_for(&settings.data_dir, file)?,
+            file => Keyring::open(file)?,
+        };
+        Logins::with_keyring(settings, keyring)
     }
 
     /// # Errors

@@ -112,6 +112,10 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
             Err(code) => return Ok(code),
         }
     } else {
+        // A node must start on a full disk, because only a running node can free space.
+        if let Err(why) = node.logins.keyring.store_fingerprint() {
+            tracing::warn!("the next start cannot check the master key: {why}");
+        }
         runtime.block_on(first_users::create(&node, settings))?;
         if node.catalog.load().access.users().any(|(_, account)| node.logins.keyring.has_lost_the_key_of(account)) {
             tracing::error!(

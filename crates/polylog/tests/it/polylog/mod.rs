@@ -7,5 +7,6 @@ mod encryption;
 pub mod formats;
 mod golden;
 mod life;
+mod master_key;
 mod service;
 mod settings;

@@ -88,6 +88,8 @@ fn kind_of(place: Medium, name: &str, bytes: &[u8]) -> Option<Kind> {
             _ if name.ends_with(".tmp") => return None,
             "identity" => Kind::Identity,
             "master.key" => Kind::MasterKey,
+            // A start writes the file again.
+            "master.fingerprint" => return None,
             "tier" => Kind::TierClaim,
             "seg" => Kind::Segment,
             "ckpt" => Kind::Checkpoint,
