@@ -5,6 +5,7 @@ use crate::fields::Fields;
 use crate::words::{Look, Words};
 use ops::admin::consoles::ClusterLink;
 use ops::admin::host::Pending;
+use ops::admin::loss::Loss;
 use ops::admin::namespaces::Namespace;
 use ops::admin::users::User;
 use ops::admin::{AdminError, ErrorKind, Result};
@@ -41,6 +42,9 @@ pub trait Backend: Sync {
     fn allows(&self, operation: &str) -> bool;
 
     fn call(&self, request: Request) -> Pending<'_, Result<Value>>;
+
+    /// Counts the messages that the request would delete or skip, and changes nothing.
+    fn loss(&self, request: Request) -> Pending<'_, Result<Loss>>;
 }
 
 /// A request of a user who is logged in.

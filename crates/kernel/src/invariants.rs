@@ -122,7 +122,7 @@ pub fn dense(partition: &Partition) -> Result<(), &'static str> {
         covered = Some(end);
     }
     let starts_at = partition.runs.first().map(|run| run.first).or(partition.tail.front().map(|entry| entry.base));
-    if starts_at.unwrap_or(partition.next) > partition.visible_start {
+    if starts_at.unwrap_or(partition.next) > partition.stored_start {
         return Err("records at the visible start are neither in a run nor in the tail");
     }
     if covered.is_some_and(|covered| covered != partition.next) {

@@ -462,7 +462,7 @@ fn check_runs(
         report.looked_at.partitions += 1;
         let Some(partition) = state.partitions.get(id) else { continue };
         let name = partition_name(Some(state), id);
-        let mut covered = partition.start;
+        let mut covered = partition.needed_from();
         let mut own: Vec<&(Run, BlobName)> = runs.get(&id).map(|runs| runs.iter().collect()).unwrap_or_default();
         own.sort_by_key(|(run, _)| run.first_offset);
         let mut before: Option<Offset> = None;

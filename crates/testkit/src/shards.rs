@@ -216,7 +216,8 @@ impl Shards {
 
     fn open(&mut self, now: Now) {
         for shard in self.ids() {
-            let config = ShardConfig { shard, ..self.config.clone() };
+            // As on a real node, a deleted topic is kept, which no client may notice.
+            let config = ShardConfig { shard, recoverable_ms: 3_600_000, ..self.config.clone() };
             self.members.push(MemoryShard::open(now, &self.storage, config, (self.coordinators)()));
         }
         let epochs: Arc<[ShardEpoch]> = self.ids().map(|id| self[id].epoch()).collect();

@@ -9,6 +9,7 @@ use crate::v1::table::Endpoint;
 use axum::http::request::Parts;
 use console::{Backend, Request};
 use ops::admin::host::{Host, Pending};
+use ops::admin::loss::Loss;
 use ops::admin::{Admin, AdminError, Result, Right};
 use ops::api::operation::Login;
 use serde_json::Value;
@@ -37,6 +38,17 @@ impl Endpoints<'_> {
 impl Backend for Endpoints<'_> {
     fn allows(&self, operation: &str) -> bool {
         self.find(operation).is_some_and(|(_, right)| self.admin().has(right))
+    }
+
+    fn loss(&self, request: Request) -> Pending<'_, Result<Loss>> {
+        Box::pin(async move {
+            let Some((Endpoint { loss: Some(count), .. }, right)) = self.find(request.operation) else {
+                return Ok(Loss::default());
+            };
+            let admin = self.admin();
+            admin.require(right)?;
+            count(&Call::of_console(self.pages, admin, request)).await
+        })
     }
 
     fn call(&self, request: Request) -> Pending<'_, Result<Value>> {

@@ -28,9 +28,10 @@ use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::growth::{ShardAddition, ShardsAdded};
 use ops::admin::history::{Busiest, History};
 use ops::admin::inspect::{Appended, Matches, MessageAnswer, NewRecord, Search, Tail, Tailed};
+use ops::admin::kept::{KeptTopic, RestoredTopic, TopicRestoration};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
-use ops::admin::links::shapes::{Link, LinkDefinition, LinkSwitch, Promotion, Site, TopicRestoration};
+use ops::admin::links::shapes::{Link, LinkDefinition, LinkSwitch, Promotion, Site};
 use ops::admin::links::{OrphanRecords, OrphanSet, OrphansPublished, PublishOrphans, ReleaseOrphans};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
@@ -163,12 +164,16 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Makes this site the home of a namespace, without a word from another site.
     promote_site: POST "/v1/site/promote", Administer, [NAMESPACE] (promotion: Promotion) -> Site =
         call.admin()?.promote_site(call.namespace(), promotion).await;
-    /// Brings back a topic that a mirror has set aside.
-    restore_topic: POST "/v1/kept-topics/{id}/restore", Administer, [NAMESPACE] (restoration: TopicRestoration) =
-        call.admin()?.restore_topic(call.namespace(), call.name(), restoration).await;
-    /// Deletes a topic that a mirror has set aside.
+    /// Lists the deleted topics and the trimmed records that can still be restored.
+    kept_topics: GET "/v1/kept-topics", Administer, [NAMESPACE, LIST] -> Page<KeptTopic> =
+        call.admin()?.kept_topics(call.namespace(), &call.query()?).await;
+    /// Brings a kept topic back with its groups' offsets, or trimmed records as a new topic.
+    restore_topic: POST "/v1/kept-topics/{id}/restore", Administer, [NAMESPACE] (restoration: TopicRestoration)
+        -> RestoredTopic = call.admin()?.restore_topic(call.namespace(), call.name(), restoration).await;
+    /// Erases a kept topic or trimmed records for good.
     discard_topic: DELETE "/v1/kept-topics/{id}", Administer, [NAMESPACE] =
-        call.admin()?.discard_topic(call.namespace(), call.name()).await;
+        call.admin()?.discard_topic(call.namespace(), call.name()).await,
+        loss = call.admin()?.kept_topic_loss(call.namespace(), call.name()).await;
     /// Lists the records that this site accepted as a former home, and that the new home lacks.
     orphans: GET "/v1/orphans", Administer, [NAMESPACE, LIST] -> Page<OrphanSet> =
         call.admin()?.orphans(call.namespace(), &call.query()?).await;
@@ -180,7 +185,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.publish_orphans(call.namespace(), new).await;
     /// Deletes orphans for good.
     release_orphans: POST "/v1/orphans/release", Administer, [NAMESPACE] (release: ReleaseOrphans) =
-        call.admin()?.release_orphans(call.namespace(), release).await;
+        call.admin()?.release_orphans(call.namespace(), release).await,
+        loss = call.admin()?.orphans_loss(call.namespace(), call.body()?).await;
 
     /// Lists the firing alerts of all visible objects, the urgent ones first.
     alerts: GET "/v1/alerts", Manage, [LIST] -> Page<Alert> = call.admin()?.alerts(&call.query()?);
@@ -228,13 +234,16 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.create_topic(call.namespace(), call.name(), change).await;
     /// Changes a topic's settings or adds partitions.
     alter_topic: PATCH "/v1/topics/{name}", Manage, [NAMESPACE] (change: TopicChange) =
-        call.admin()?.alter_topic(call.namespace(), call.name(), change).await;
+        call.admin()?.alter_topic(call.namespace(), call.name(), change).await,
+        loss = call.admin()?.topic_change_loss(call.namespace(), call.name(), call.body()?).await;
     /// Deletes a topic with its records.
     delete_topic: DELETE "/v1/topics/{name}", Manage, [NAMESPACE] =
-        call.admin()?.delete_topic(call.namespace(), call.name()).await;
+        call.admin()?.delete_topic(call.namespace(), call.name()).await,
+        loss = call.admin()?.topic_loss(call.namespace(), call.name()).await;
     /// Deletes the oldest records of a topic.
     trim_topic: POST "/v1/topics/{name}/trim", Manage, [NAMESPACE] (trim: Trim) -> Moves =
-        call.admin()?.trim_topic(call.namespace(), call.name(), trim).await;
+        call.admin()?.trim_topic(call.namespace(), call.name(), trim).await,
+        loss = call.admin()?.trim_loss(call.namespace(), call.name(), call.body()?).await;
     /// Reads records of one partition.
     records: GET "/v1/topics/{name}/records", Manage, [NAMESPACE, RECORDS] -> Records = {
         let partition = call.parsed("partition")?.unwrap_or(0);
@@ -306,10 +315,12 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.group(call.namespace(), call.group()).await;
     /// Deletes a group without members.
     delete_group: DELETE "/v1/groups/{id}", Manage, [NAMESPACE, PROTOCOL] =
-        call.admin()?.delete_group(call.namespace(), call.group()).await;
+        call.admin()?.delete_group(call.namespace(), call.group()).await,
+        loss = call.admin()?.group_loss(call.namespace(), call.group()).await;
     /// Sets the committed offsets of a group without members.
     reset_group: POST "/v1/groups/{id}/reset", Manage, [NAMESPACE, PROTOCOL] (reset: Reset) -> Moves =
-        call.admin()?.reset_group(call.namespace(), call.group(), reset).await;
+        call.admin()?.reset_group(call.namespace(), call.group(), reset).await,
+        loss = call.admin()?.reset_loss(call.namespace(), call.group(), call.body()?).await;
     /// Sends a group's dead letters back to that group.
     resend: POST "/v1/groups/{id}/resend", Manage, [NAMESPACE, PROTOCOL] (resend: Resend) -> Resent =
         call.admin()?.resend(call.namespace(), call.group(), resend).await;
@@ -328,7 +339,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.start_job(call.namespace(), JobKind::Redrive, job).await;
     /// Starts a job that gives dead letters up.
     discard: POST "/v1/dead-letters/discard", Manage, [NAMESPACE] (job: NewJob) -> StartedJob =
-        call.admin()?.start_job(call.namespace(), JobKind::Discard, job).await;
+        call.admin()?.start_job(call.namespace(), JobKind::Discard, job).await,
+        loss = call.admin()?.discard_loss(call.namespace(), call.body()?).await;
     /// Starts a job that moves the queue's ready messages to another queue.
     move_messages: POST "/v1/queues/{name}/move", Manage, [NAMESPACE] (job: NewJob) -> StartedJob = {
         let job = NewJob { queue: Some(call.name().to_owned()), ..job };
@@ -359,7 +371,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.replay_trigger(call.namespace(), call.name(), replay).await;
     /// Deletes a trigger with its waiting events and its dead letters.
     delete_trigger: DELETE "/v1/triggers/{name}", Connect, [NAMESPACE] =
-        call.admin()?.delete_definition(call.namespace(), Kind::Trigger, call.name()).await;
+        call.admin()?.delete_definition(call.namespace(), Kind::Trigger, call.name()).await,
+        loss = call.admin()?.trigger_loss(call.namespace(), call.name()).await;
     /// Pauses a trigger. Its events wait.
     pause_trigger: POST "/v1/triggers/{name}/pause", Connect, [NAMESPACE] (pause: NewPause) =
         call.admin()?.pause_definition(call.namespace(), Kind::Trigger, call.name(), pause).await;
@@ -393,7 +406,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.rotate_webhook(call.namespace(), call.name(), new).await;
     /// Deletes a webhook with its waiting events and its dead letters.
     delete_webhook: DELETE "/v1/webhooks/{name}", Connect, [NAMESPACE] =
-        call.admin()?.delete_definition(call.namespace(), Kind::Webhook, call.name()).await;
+        call.admin()?.delete_definition(call.namespace(), Kind::Webhook, call.name()).await,
+        loss = call.admin()?.webhook_loss(call.namespace(), call.name()).await;
     /// Pauses a webhook. Its events wait.
     pause_webhook: POST "/v1/webhooks/{name}/pause", Connect, [NAMESPACE] (pause: NewPause) =
         call.admin()?.pause_definition(call.namespace(), Kind::Webhook, call.name(), pause).await;
@@ -455,7 +469,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.transactions(call.any_namespace(), &call.query()?).await;
     /// Aborts the open transaction of a transactional id, and fences its producer.
     abort_transaction: POST "/v1/transactions/{id}/abort", Manage, [NAMESPACE] =
-        call.admin()?.abort_transaction(call.namespace(), call.name()).await;
+        call.admin()?.abort_transaction(call.namespace(), call.name()).await,
+        loss = call.admin()?.transaction_loss(call.namespace(), call.name()).await;
 
     /// Lists queues and streams.
     queues: GET "/v1/queues", Manage, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =
@@ -464,20 +479,25 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     queue: GET "/v1/queues/{name}", Manage, [NAMESPACE] -> Queue =
         call.admin()?.queue(call.namespace(), call.name()).await;
     /// Declares a queue or a stream.
-    declare_queue: PUT "/v1/queues/{name}", Manage, [NAMESPACE] (queue: NewQueue) -> Saved =
-        call.admin()?.declare_queue(call.namespace(), call.name(), &queue).await;
+    declare_queue: PUT "/v1/queues/{name}", Manage, [NAMESPACE] (queue: NewQueue) -> Saved = {
+        let queue = NewQueue { arguments: queue.arguments.map(ops::text::units::resolved), ..queue };
+        call.admin()?.declare_queue(call.namespace(), call.name(), &queue).await
+    };
     /// Deletes a queue or a stream with its messages.
     delete_queue: DELETE "/v1/queues/{name}", Manage, [NAMESPACE, IF_UNUSED, IF_EMPTY] = {
         let if_unused = call.flag("if_unused")?;
         let if_empty = call.flag("if_empty")?;
         call.admin()?.delete_queue(call.namespace(), call.name(), if_unused, if_empty).await
-    };
+    },
+        loss = call.admin()?.queue_loss(call.namespace(), call.name()).await;
     /// Deletes the ready messages of a queue.
     purge_queue: DELETE "/v1/queues/{name}/messages", Manage, [NAMESPACE] =
-        call.admin()?.purge_queue(call.namespace(), call.name()).await;
+        call.admin()?.purge_queue(call.namespace(), call.name()).await,
+        loss = call.admin()?.purge_loss(call.namespace(), call.name()).await;
     /// Shows messages of a queue. Only the settlements `ack` and `reject` change the queue.
     take: POST "/v1/queues/{name}/take", Manage, [NAMESPACE] (take: Take) -> Messages =
-        call.admin()?.take_in_own_words(call.namespace(), call.name(), &take).await;
+        call.admin()?.take_in_own_words(call.namespace(), call.name(), &take).await,
+        loss = call.admin()?.take_loss(call.namespace(), call.name(), &call.body()?).await;
     /// Shows one message of a queue with its state and its holder.
     message: GET "/v1/queues/{name}/messages/{offset}", Manage, [NAMESPACE, VALUE_BYTES] -> MessageAnswer =
         call.admin()?.message(call.namespace(), call.in_queue()?, call.parsed("value_bytes_max")?).await;
@@ -577,7 +597,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.save_namespace(call.name(), &change).await;
     /// Deletes a namespace with all its contents.
     delete_namespace: DELETE "/v1/namespaces/{name}", Administer, [] =
-        call.admin()?.delete_namespace(call.name()).await;
+        call.admin()?.delete_namespace(call.name()).await,
+        loss = call.admin()?.namespace_loss(call.name()).await;
     /// Replaces the limits of a namespace.
     limit_namespace: PUT "/v1/namespaces/{name}/limits", Administer, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
@@ -648,8 +669,13 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.policy(call.namespace(), call.policy_kind()?, call.name());
     /// Sets a policy and applies the policy to existing objects.
     set_policy: PUT "/v1/policies/{name}", SetPolicies, [NAMESPACE, OPERATOR] (policy: NewPolicy) -> Saved =
-        call.admin()?.set_policy(call.namespace(), call.policy_kind()?, call.name(), policy).await;
+        call.admin()?.set_policy(call.namespace(), call.policy_kind()?, call.name(), policy.with_units()).await,
+        loss = {
+            let policy = call.body::<NewPolicy>()?.with_units();
+            call.admin()?.policy_loss(call.namespace(), call.policy_kind()?, call.name(), Some(policy)).await
+        };
     /// Deletes a policy and updates existing objects.
     delete_policy: DELETE "/v1/policies/{name}", SetPolicies, [NAMESPACE, OPERATOR] =
-        call.admin()?.delete_policy(call.namespace(), call.policy_kind()?, call.name()).await;
+        call.admin()?.delete_policy(call.namespace(), call.policy_kind()?, call.name()).await,
+        loss = call.admin()?.policy_loss(call.namespace(), call.policy_kind()?, call.name(), None).await;
 };

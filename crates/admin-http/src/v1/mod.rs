@@ -27,7 +27,7 @@ use axum::routing::any;
 use call::Call;
 use ops::admin::{Result, Right};
 use ops::api::Operation;
-use ops::api::operation::{Content, Login};
+use ops::api::operation::{ASK_HEADER, Content, Login, PREVIEW};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use table::Endpoint;
@@ -87,7 +87,21 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
         Content::Text | Content::Json(_) => body::read(&pages.memory_of(&admin, &head), body).await?,
     };
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
-    pages.turn(&head).await?.run((endpoint.run)(&call)).await
+    pages.turn(&head).await?.run(run_or_ask(endpoint, &call, head.headers.contains_key(ASK_HEADER))).await
+}
+
+/// Answers with the loss in place of running the call, if the caller wants to see that loss first.
+async fn run_or_ask(endpoint: &Endpoint, call: &Call<'_>, asks: bool) -> Result<Response> {
+    if let Some(count) = endpoint.loss {
+        let is_preview = call.flag(PREVIEW.name)?;
+        if is_preview || (asks && call.body::<serde_json::Value>()?["dry_run"] != true) {
+            let loss = count(call).await?;
+            if is_preview || !loss.is_empty() {
+                return Ok((StatusCode::PRECONDITION_REQUIRED, crate::answer::json(&loss)).into_response());
+            }
+        }
+    }
+    (endpoint.run)(call).await
 }
 
 #[cfg(test)]

@@ -5,6 +5,9 @@
 //! responds with 204. The compiler checks the handler against the body and answer types that the document publishes.
 //! The right is an [`ops::admin::Right`], which the router checks before the handler runs, or `Ignored` or `Remote`.
 //!
+//! A row that can delete or skip messages ends with `, loss = count;`. The command line and the console then show that
+//! count and ask, without any code of their own. A test demands a `loss` of every change that it does not know as safe.
+//!
 //! Must not know: which endpoints exist.
 
 use super::call::Call;
@@ -12,15 +15,20 @@ use crate::answer;
 use axum::response::Response;
 use ops::admin::Result;
 use ops::admin::host::Pending;
+use ops::admin::loss::Loss;
 use ops::api::Operation;
 use ops::api::operation::Content;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+/// Counts the messages that a call would cost, and changes nothing.
+pub type CountLoss = for<'a> fn(&'a Call<'a>) -> Pending<'a, Result<Loss>>;
+
 /// An operation's description and its handler.
 pub struct Endpoint {
     pub operation: Operation,
     pub run: for<'a> fn(&'a Call<'a>) -> Pending<'a, Result<Response>>,
+    pub loss: Option<CountLoss>,
 }
 
 /// A handler's result. The same type selects the response and the documented schema.
@@ -62,10 +70,14 @@ macro_rules! endpoints {
         $handler.map(|()| axum::response::IntoResponse::into_response(axum::http::StatusCode::NO_CONTENT))
     };
     (@respond $handler:expr, $answer:ty) => { $handler.map(<$answer as $crate::v1::table::Answer>::respond) };
+    (@has) => { false };
+    (@has $loss:expr) => { true };
+    (@loss $call:ident) => { None };
+    (@loss $call:ident $loss:expr) => { Some(|$call| Box::pin(async move { $loss })) };
     (|$call:ident| $(
         #[doc = $summary:literal]
         $id:ident: $method:ident $path:literal, $login:ident, [$($group:ident),*] $(($body:ident: $request:ty))?
-            $(-> $answer:ty)? = $handler:expr;
+            $(-> $answer:ty)? = $handler:expr $(, loss = $loss:expr)?;
     )+) => {
         &[$($crate::v1::table::Endpoint {
             operation: ops::api::Operation {
@@ -77,7 +89,9 @@ macro_rules! endpoints {
                 parameters: &[$($group),*],
                 request: endpoints!(@request $($request)?),
                 answer: endpoints!(@answer $($answer)?),
+                has_loss: endpoints!(@has $($loss)?),
             },
+            loss: endpoints!(@loss $call $($loss)?),
             run: |$call| Box::pin(async move {
                 // Some handlers do not read the call.
                 let _ = $call;

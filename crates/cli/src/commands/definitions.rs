@@ -32,6 +32,9 @@ pub struct Export {
 pub struct Import {
     /// Definitions file, or - for standard input
     file: PathBuf,
+    /// Do not ask for confirmation if messages would go
+    #[arg(long, short)]
+    yes: bool,
     /// Import into this namespace, without users
     #[arg(long, alias = "vhost", value_name = "NAME")]
     namespace: Option<String>,
@@ -53,7 +56,7 @@ impl DefinitionsCommand {
                 }
                 Output::new(true).document(&all)
             }
-            DefinitionsCommand::Import(Import { file, namespace, api }) => {
+            DefinitionsCommand::Import(Import { file, namespace, api, .. }) => {
                 let name = file.display().to_string();
                 let all = read(file).map_err(|why| CommandError::usage(format!("{name}: {why}")))?;
                 let Imported { skipped } = parse(api.call(&name, "POST", &path(namespace.as_ref()), Some(&all))?)?;

@@ -6,9 +6,9 @@ use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, NodeInNamespace, parse, table};
 use crate::terminal::output::{Column, Output, Table, plain};
-use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::admin::groups::{GroupAnswer, GroupSummary, RESEND_COUNT_MAX, Resent, Unfinished};
+use ops::admin::loss::Loss;
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
 use ops::text::moment::{read_duration_ms, read_time};
 use ops::text::query::encoded;
@@ -65,6 +65,9 @@ pub struct Reset {
     /// Apply the new offsets
     #[arg(long)]
     execute: bool,
+    /// Do not ask for confirmation if messages would be skipped
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
@@ -196,8 +199,9 @@ impl Reset {
         }
         let body = json!({ "to": to, "topics": topics, "dry_run": !self.execute });
         let Moves { moves } = parse(api.call(&subject, "POST", &self.protocol.path(name, "/reset"), Some(&body))?)?;
+        let loss = Loss { skipped: moves.iter().map(|step| step.records).sum(), ..Loss::default() };
         let mut rows = Vec::new();
-        for Move { topic, partition, from_offset: from, to_offset: to, clamped } in moves {
+        for Move { topic, partition, from_offset: from, to_offset: to, clamped, .. } in moves {
             if clamped {
                 tell!("polylog: the position lies outside {topic}-{partition}; the nearest offset is {to}");
             }
@@ -211,6 +215,9 @@ impl Reset {
         ];
         api.print(&json!({ "group": name, "executed": self.execute, "offsets": rows }), &rows, &columns)?;
         if !self.execute && !api.json {
+            if !loss.is_empty() {
+                tell!("{loss}");
+            }
             tell!("polylog: this was a dry run; add --execute to apply it");
         }
         Ok(())
@@ -268,9 +275,7 @@ impl Delete {
         let (api, _) = self.node.connect()?;
         // One wrong name stops the command before any deletion.
         self.names.iter().try_for_each(|name| self.protocol.fetch(&api, name).map(drop))?;
-        if !self.yes {
-            confirm(&format!("Delete {} with all committed offsets?", self.names.join(", ")))?;
-        }
+        api.confirm_each("Delete the committed offsets of", &self.names, |name| self.protocol.path(name, ""))?;
         api.delete_each("group", "deleted", &self.names, |name| self.protocol.path(name, ""))
     }
 }

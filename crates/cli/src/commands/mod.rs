@@ -17,6 +17,7 @@ mod events;
 mod exchange;
 mod flags;
 mod group;
+mod kept;
 mod link;
 mod log_store;
 mod message;

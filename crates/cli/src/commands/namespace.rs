@@ -4,7 +4,6 @@
 use crate::outcome::CommandError;
 use crate::remote::api::Api;
 use crate::terminal::output::Column;
-use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::text::query::encoded;
 use serde_json::json;
@@ -72,10 +71,8 @@ impl NamespaceCommand {
                 let columns = [(Column::Text("NAME"), "name"), (Column::Text("DESCRIPTION"), "description")];
                 api.list("vhosts", "", &columns)
             }
-            NamespaceCommand::Delete(Delete { names, yes, api }) => {
-                if !yes {
-                    confirm(&format!("Delete {} with all queues and messages in it?", names.join(", ")))?;
-                }
+            NamespaceCommand::Delete(Delete { names, api, .. }) => {
+                api.confirm_each("Delete", names, |name| path(name))?;
                 for name in names {
                     api.call(name, "DELETE", &path(name), None)?;
                 }

@@ -44,6 +44,9 @@ pub struct Location {
     /// The namespace
     #[arg(long, alias = "vhost", value_name = "NAME", default_value = "/")]
     namespace: String,
+    /// Do not ask for confirmation if messages would go
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     kind: Kind,
 }
@@ -51,7 +54,7 @@ pub struct Location {
 impl Location {
     /// Sends a request for the named policy and reports success.
     fn ask(&self, name: &String, method: &str, body: Option<&Value>, done: &str) -> Result<(), CommandError> {
-        let Location { namespace, kind } = self;
+        let Location { namespace, kind, .. } = self;
         let path = format!("policies/{}?{}&{}", encoded(name), in_namespace(Some(namespace)), kind.parameter());
         kind.api.call(name, method, &path, body)?;
         kind.api.say(done, std::slice::from_ref(name))
@@ -64,7 +67,7 @@ pub struct Set {
     name: String,
     /// Regular expression that selects queues and exchanges by name
     pattern: String,
-    /// Settings to apply, such as max-length=1000 or overflow=reject-publish
+    /// Settings to apply, such as max-length=1000 or message-ttl=7d
     #[arg(value_name = "SETTING=VALUE", required = true, value_parser = read_field)]
     settings: Vec<(String, Value)>,
     /// all, queues, classic_queues, quorum_queues or exchanges

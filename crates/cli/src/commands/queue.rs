@@ -6,10 +6,8 @@ use super::flags::{InNamespace, InNamespaces, Names, object, read_field};
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, cell, table, with_printed_names};
 use crate::terminal::output::{Column, Output, details, reasons};
-use crate::terminal::prompt::confirm;
 use clap::{Args, Subcommand};
 use ops::text::bytes;
-use ops::text::counted;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
 
@@ -143,36 +141,28 @@ impl Describe {
 
 impl Purge {
     fn run(&self) -> Result<(), CommandError> {
-        let Purge { names: Names { names }, yes, place } = self;
-        let count = count_messages(place, names, &["ready"])?;
-        if !yes {
-            confirm(&format!("Delete {} from {}?", counted(count, "waiting message"), names.join(", ")))?;
-        }
-        place.api.delete_each("queue", "purged", names, |name| place.path("queue", name, "/messages"))
+        let Purge { names: Names { names }, place, .. } = self;
+        check_names(place, names)?;
+        let path = |name: &String| place.path("queue", name, "/messages");
+        place.api.confirm_each("Purge", names, path)?;
+        place.api.delete_each("queue", "purged", names, path)
     }
 }
 
 impl Delete {
     fn run(&self) -> Result<(), CommandError> {
-        let Delete { names: Names { names }, if_empty, if_unused, yes, place } = self;
-        let count = count_messages(place, names, &["ready", "unacknowledged"])?;
-        if !yes {
-            confirm(&format!("Delete {} with {}?", names.join(", "), counted(count, "message")))?;
-        }
+        let Delete { names: Names { names }, if_empty, if_unused, place, .. } = self;
+        check_names(place, names)?;
         let path =
             |name: &String| format!("{}&if_empty={if_empty}&if_unused={if_unused}", place.path("queue", name, ""));
+        place.api.confirm_each("Delete", names, path)?;
         place.api.delete_each("queue", "deleted", names, path)
     }
 }
 
-/// Sums these counts over the queues. One wrong name thus stops a command before any deletion.
-fn count_messages(place: &InNamespace, names: &[String], counts: &[&str]) -> Result<u64, CommandError> {
-    let mut sum = 0;
-    for name in names {
-        let queue = place.fetch("queue", name)?;
-        sum += counts.iter().filter_map(|count| queue[count].as_u64()).sum::<u64>();
-    }
-    Ok(sum)
+/// One wrong name stops a command before any deletion.
+fn check_names(place: &InNamespace, names: &[String]) -> Result<(), CommandError> {
+    names.iter().try_for_each(|name| place.fetch("queue", name).map(drop))
 }
 
 fn to_text(queue: &Value) -> String {

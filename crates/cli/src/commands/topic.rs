@@ -34,6 +34,10 @@ pub enum TopicCommand {
     Trim(Trim),
     /// Delete topics and all their records
     Delete(Delete),
+    /// Bring back a deleted topic or trimmed records; without a name, list them
+    Restore(super::kept::Restore),
+    /// Erase a deleted topic or trimmed records now
+    Discard(super::kept::Discard),
     /// Keep a topic as an Iceberg table
     #[command(subcommand)]
     Table(super::sql_job::TableCommand),
@@ -50,7 +54,7 @@ pub struct Create {
     /// Copies of each partition; a single node accepts only 1
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..=1))]
     replication_factor: Option<i16>,
-    /// Topic setting, such as retention.ms=86400000; repeatable
+    /// Topic setting, such as retention.ms=7d or retention.bytes=10GiB; repeatable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = read_setting)]
     config: Vec<(String, String)>,
     /// Put the partitions on this pool's shards; for administrators
@@ -89,7 +93,7 @@ pub struct Alter {
     /// New number of partitions; can only increase
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Topic setting, such as retention.ms=86400000; repeatable
+    /// Topic setting, such as retention.ms=7d or retention.bytes=10GiB; repeatable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = read_setting)]
     config: Vec<(String, String)>,
     /// Reset this setting to its default; repeatable
@@ -101,6 +105,9 @@ pub struct Alter {
     /// Index the keys and ids of new records, for `message find`
     #[arg(long, value_name = "BOOL")]
     index: Option<bool>,
+    /// Do not ask for confirmation if messages would go
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     node: NodeInNamespace,
 }
@@ -150,6 +157,8 @@ impl TopicCommand {
             TopicCommand::Alter(alter) => alter.run(),
             TopicCommand::Trim(trim) => trim.run(),
             TopicCommand::Delete(delete) => delete.run(),
+            TopicCommand::Restore(restore) => restore.run(),
+            TopicCommand::Discard(discard) => discard.run(),
             TopicCommand::Table(table) => table.run(),
         }
     }
@@ -261,20 +270,17 @@ impl Trim {
         let (api, _) = self.node.connect()?;
         let name = &self.name;
         fetch(&api, name)?;
-        let trim = |anchor, value, partitions: &[u32], dry_run: bool| {
-            let before = Position { anchor, value: Some(value) };
-            let body = json!({ "before": before, "partitions": partitions, "dry_run": dry_run });
-            parse::<Moves>(api.call(&subject(name), "POST", &(path(name) + "/trim"), Some(&body))?)
-        };
+        let trim =
+            |body: &Value| parse::<Moves>(api.call(&subject(name), "POST", &(path(name) + "/trim"), Some(body))?);
+        let before = Position { anchor, value: Some(value) };
         let deleted = |step: &Move| step.to_offset.saturating_sub(step.from_offset.unwrap_or(0));
-        let Moves { moves } = trim(anchor, value, &self.partition, !self.yes)?;
+        let Moves { moves } = trim(&json!({ "before": before, "partitions": self.partition, "dry_run": !self.yes }))?;
         let count = moves.iter().map(deleted).sum();
         if !self.yes && count > 0 {
             confirm(&format!("Delete {} of {name}?", counted(count, "record")))?;
             // Records may have arrived during the question, so the trim names the confirmed offsets.
-            for step in &moves {
-                trim(Anchor::Offset, step.to_offset as i64, &[step.partition], false)?;
-            }
+            let offsets: BTreeMap<u32, u64> = moves.iter().map(|step| (step.partition, step.to_offset)).collect();
+            trim(&json!({ "before": { "anchor": "start" }, "offsets": offsets }))?;
         }
         let row =
             |it: &Move| json!({ "partition": it.partition, "start_offset": it.to_offset, "deleted": deleted(it) });
@@ -288,9 +294,7 @@ impl Delete {
         let (api, _) = self.node.connect()?;
         // One wrong name stops the command before any deletion.
         fetch_all(&api, &self.names)?;
-        if !self.yes {
-            confirm(&format!("Delete {} with all records?", self.names.join(", ")))?;
-        }
+        api.confirm_each("Delete", &self.names, |name| path(name))?;
         api.delete_each("topic", "deleted", &self.names, |name| path(name))
     }
 }

@@ -31,6 +31,9 @@ pub struct Abort {
     /// A transactional id from `transaction list`
     #[arg(value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     id: String,
+    /// Do not ask for confirmation if messages would go
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     place: InNamespace,
 }
@@ -44,7 +47,7 @@ impl TransactionCommand {
                 let rows: Vec<Value> = transactions.iter().map(table_row).collect();
                 place.api.print(&json!({ "transactions": transactions }), &rows, COLUMNS)
             }
-            TransactionCommand::Abort(Abort { id, place }) => {
+            TransactionCommand::Abort(Abort { id, place, .. }) => {
                 place.api.call(
                     &format!("transaction {id:?}"),
                     "POST",

@@ -11,7 +11,9 @@ use super::security::{Credentials, Security};
 use super::{HEADING, read_timeout};
 use crate::outcome::{CommandError, NOT_FOUND, UNREACHABLE};
 use crate::terminal::output::{Column, Output, Table, plain};
+use crate::terminal::prompt;
 use clap::Args;
+use ops::admin::loss::Loss;
 use ops::api::shapes::{Identity, ListenerShape};
 use ops::text::query::encoded;
 use secrets::operator_token;
@@ -176,24 +178,76 @@ impl Api {
     }
 
     /// Sends one request to `/v1/{path}`. `subject` names the object in an error message.
+    ///
+    /// Unless the command is confirmed, the node holds back a request that would delete or skip messages, and the
+    /// person is asked. No command can therefore forget the question.
     pub fn call(&self, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Value, CommandError> {
         let json = body.map(Value::to_string);
-        let mut path = format!("/v1/{path}");
-        if self.log_namespace.is_some() {
-            path.push(if path.contains('?') { '&' } else { '?' });
-            path += &in_namespace(self.log_namespace.as_ref());
+        let path = self.full_path(path);
+        let request = Request { method, path: &path, json: json.as_deref(), asks: !prompt::is_confirmed() };
+        let mut answer = self.ask(&request)?;
+        if let Some(loss) = loss_in(&answer) {
+            prompt::ask(&format!("{subject}: {loss} Continue?"))?;
+            answer = self.ask(&Request { asks: false, ..request })?;
         }
-        let answer = self.ask(&Request { method, path: &path, json: json.as_deref() })?;
+        self.read(subject, &answer)
+    }
+
+    /// Counts the messages that a request would delete or skip, and changes nothing. A command with several steps adds
+    /// their losses up for one [`prompt::confirm`].
+    pub fn loss(&self, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Loss, CommandError> {
+        let json = body.map(Value::to_string);
+        let path = with_parameter(self.full_path(path), "preview=true");
+        let answer = self.ask(&Request { method, path: &path, json: json.as_deref(), asks: true })?;
+        loss_in(&answer).ok_or_else(|| self.read(subject, &answer).err().unwrap_or_else(|| self.foreign(&answer)))
+    }
+
+    /// Asks one question about the DELETE of several objects, with the messages that go. Does nothing after `--yes`.
+    pub fn confirm_each(
+        &self,
+        verb: &str,
+        names: &[String],
+        path: impl Fn(&String) -> String,
+    ) -> Result<(), CommandError> {
+        if prompt::is_confirmed() {
+            return Ok(());
+        }
+        let mut loss = Loss::default();
+        for name in names {
+            match self.loss(name, "DELETE", &path(name), None) {
+                // During an upgrade, a node of release 0.2.0 refuses the whole request.
+                Err(error) if error.text.contains(r#"unknown parameter "preview""#) => {
+                    return prompt::confirm(&format!(
+                        "{verb} {}? This node cannot count the messages.",
+                        names.join(", ")
+                    ));
+                }
+                counted => loss += counted?,
+            }
+        }
+        prompt::confirm(&format!("{verb} {}? {loss}", names.join(", ")))
+    }
+
+    fn full_path(&self, path: &str) -> String {
+        let path = format!("/v1/{path}");
+        if self.log_namespace.is_some() {
+            with_parameter(path, &in_namespace(self.log_namespace.as_ref()))
+        } else {
+            path
+        }
+    }
+
+    fn read(&self, subject: &str, answer: &Answer) -> Result<Value, CommandError> {
         match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {
             (204, _) => Ok(Value::Null),
             (200, Ok(body)) => {
                 self.track_missing_nodes(&body);
                 Ok(body)
             }
-            (300..=399, _) | (_, Err(_)) => Err(self.foreign(&answer)),
+            (300..=399, _) | (_, Err(_)) => Err(self.foreign(answer)),
             (status, Ok(problem)) => match problem["detail"].as_str() {
                 Some(detail) => Err(refusal(subject, status, detail)),
-                None => Err(self.foreign(&answer)),
+                None => Err(self.foreign(answer)),
             },
         }
     }
@@ -372,6 +426,15 @@ impl Api {
             }
         }
     }
+}
+
+fn with_parameter(path: String, parameter: &str) -> String {
+    let separator = if path.contains('?') { "&" } else { "?" };
+    path + separator + parameter
+}
+
+fn loss_in(answer: &Answer) -> Option<Loss> {
+    (answer.status == 428).then(|| serde_json::from_slice(&answer.body).ok())?
 }
 
 /// The field of a page that holds the rows of the list at `path`.

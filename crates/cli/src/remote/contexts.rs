@@ -109,6 +109,9 @@ pub fn parse_arguments(command: fn() -> Command) -> Result<ArgMatches, CommandEr
         verb = inner;
         names.push(name);
     }
+    if matches!(verb.try_get_one("yes"), Ok(Some(true))) {
+        crate::terminal::prompt::set_confirmed();
+    }
     let takes = |id: &str| declared.get_arguments().any(|argument| argument.get_id() == id);
     if !takes("context") {
         return Ok(matches);

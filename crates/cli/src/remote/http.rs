@@ -10,6 +10,7 @@
 use super::security::{Credentials, Security};
 use crate::outcome::CommandError;
 use model::base64;
+use ops::api::operation::ASK_HEADER;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -46,6 +47,8 @@ pub struct Request<'a> {
     /// Starts with a slash, and may end with a query.
     pub path: &'a str,
     pub json: Option<&'a str>,
+    /// Sends [`ASK_HEADER`].
+    pub asks: bool,
 }
 
 pub struct Answer {
@@ -116,7 +119,7 @@ impl fmt::Display for Address {
 
 impl<'a> Request<'a> {
     pub fn get(path: &'a str) -> Request<'a> {
-        Request { method: "GET", path, json: None }
+        Request { method: "GET", path, json: None, asks: false }
     }
 }
 
@@ -144,6 +147,9 @@ impl Http {
         let mut head = http::Request::builder().method(request.method).uri(format!("{}{}", self.address, request.path));
         if let Some(credentials) = credentials {
             head = head.header(header::AUTHORIZATION, authorization(credentials));
+        }
+        if request.asks {
+            head = head.header(ASK_HEADER, "true");
         }
         let mut response = match request.json {
             Some(json) => self.agent.run(head.header(header::CONTENT_TYPE, "application/json").body(json)?),

@@ -6,9 +6,27 @@ use crate::outcome::CommandError;
 use crate::remote::contexts;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Asks for a confirmation. Without a terminal the command fails, so a script must pass `--yes`.
+static IS_CONFIRMED: AtomicBool = AtomicBool::new(false);
+
+/// True after `--yes` or [`confirm`]. Until then, each request that would delete or skip messages asks by itself.
+pub fn is_confirmed() -> bool {
+    IS_CONFIRMED.load(Ordering::Relaxed)
+}
+
+/// Lets the rest of the command delete messages without a question.
+pub fn set_confirmed() {
+    IS_CONFIRMED.store(true, Ordering::Relaxed);
+}
+
+/// Asks once for the whole command. If messages go, the prompt must give their number.
 pub fn confirm(prompt: &str) -> Result<(), CommandError> {
+    ask(prompt).inspect(|()| set_confirmed())
+}
+
+/// Asks about one step. Without a terminal the command fails, so a script must pass `--yes`.
+pub fn ask(prompt: &str) -> Result<(), CommandError> {
     let prompt = plain(&match contexts::chosen() {
         Some(context) => format!("In the context {context}: {prompt}"),
         None => prompt.to_owned(),

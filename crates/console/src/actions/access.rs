@@ -328,7 +328,7 @@ pub static ACTIONS: &[Action] = &[
             Field::text("address", ("IP address", "IP 地址")),
             Field::new("limits", ("Limits", "限额"), Control::Lines)
                 .required()
-                .example("in_bytes_per_s=1048576\nconnections_max=50")
+                .example("in_bytes_per_s=1MiB\nconnections_max=50")
                 .hint((
                     "One MEASURE=NUMBER on each line. An empty value lifts a limit. burst=5 lets rates rise fivefold.",
                     "每行一个“指标=数值”，值留空则取消限额。burst=5 表示速率最多可突发到 5 倍。",
@@ -338,9 +338,9 @@ pub static ACTIONS: &[Action] = &[
         names: &[],
         body: |it| {
             let [user, client, namespace, ip] = ["user", "client_id", "namespace", "address"].map(|f| it.optional(f));
-            let limits = it.pairs("limits", typed)?;
+            let limits = ops::text::units::resolved(it.pairs("limits", typed)?);
             if limits.values().any(|amount| !amount.is_number() && !amount.is_null()) {
-                return Err(it.fault("limits", ("Each amount is a plain number.", "每个限额都必须是数字。")));
+                return Err(it.fault("limits", ("Each amount is a number or a size.", "每个限额都必须是数字或大小。")));
             }
             Ok(json!({ "user": user, "client_id": client, "namespace": namespace, "address": ip, "limits": limits }))
         },

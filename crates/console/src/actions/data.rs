@@ -7,7 +7,7 @@ use ops::text::moment::{PositionArg, read_position, write_rfc3339};
 use serde_json::{Value, json};
 
 const PARTITIONS: Field = Field::text("partitions", ("Partitions", "分区数")).example("1");
-const SETTINGS: Field = Field::new("settings", ("Settings", "配置"), Control::Lines).example("retention.ms=604800000");
+const SETTINGS: Field = Field::new("settings", ("Settings", "配置"), Control::Lines).example("retention.ms=7d");
 const ARGUMENTS: Field = Field::new("arguments", ("Arguments", "参数"), Control::Lines)
     .hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。"));
 const KEY: Field = Field::text("key", ("Routing key", "路由键"));
@@ -170,12 +170,41 @@ pub static ACTIONS: &[Action] = &[
         id: "delete-topic",
         title: ("Delete", "删除"),
         effect: (
-            "Deletes the topic with its records and committed offsets, for good.",
-            "永久删除该主题及其消息和消费位点。",
+            "Deletes the topic with its records and committed offsets. By default, it can be restored for an hour.",
+            "删除该主题及其消息和消费位点。默认一小时内可以恢复。",
         ),
         risk: Risk::DestroysData,
         operation: "delete_topic",
         command: |it| it.line("topic delete {name} --namespace={ns}"),
+        then: "topics",
+        ..ACTION
+    },
+    Action {
+        id: "restore-topic",
+        title: ("Restore", "恢复"),
+        effect: (
+            "A topic returns with its groups' offsets. Trimmed records return as a new topic.",
+            "主题连同消费位点一起恢复，被删除的旧消息则恢复为新主题。",
+        ),
+        fields: &[Field::text("as", ("New name", "新名称")).hint((
+            "Optional. The default is the former name, with -restored if that name is taken.",
+            "可选，默认为原名称；若已被占用则加上 -restored。",
+        ))],
+        operation: "restore_topic",
+        body: |it| Ok(json!({ "name": it.optional("as") })),
+        command: |it| it.line("topic restore {id} --as={as} --namespace={ns}"),
+        names: &["id"],
+        then: "topics",
+        ..ACTION
+    },
+    Action {
+        id: "discard-topic",
+        title: ("Discard", "丢弃"),
+        effect: ("Erases the kept records for good.", "永久删除暂存的消息。"),
+        risk: Risk::DestroysData,
+        operation: "discard_topic",
+        command: |it| it.line("topic discard {id} --namespace={ns}"),
+        names: &["id"],
         then: "topics",
         ..ACTION
     },

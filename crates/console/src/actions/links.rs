@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The actions on links, on a namespace's role, and on kept topics.
+//! The actions on links, and on a namespace's role.
 
 use super::input::Input;
 use super::row::{ACTION, Action, Control, Field, NAME, Risk};
@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 const LINK: Action = Action { then: "link?name", ..ACTION };
 const SAVE: Action = Action { operation: "save_link", ..LINK };
 const CREATE: Action = Action { new_by: Some("link"), ..SAVE };
-const KEPT: Action = Action { names: &["id"], then: "links", ..ACTION };
 const ADDRESSES: Field = Field::text("addresses", ("Addresses of the other side", "对端地址")).example("site-b:7072");
 const SITE_ADDRESSES: Field = ADDRESSES.required().hint((
     "The setting links.bind of the other site. Put commas between several nodes.",
@@ -196,28 +195,6 @@ pub static ACTIONS: &[Action] = &[
         command: |it| it.line("link delete {name} --namespace={ns}"),
         then: "links",
         ..ACTION
-    },
-    Action {
-        id: "restore-topic",
-        title: ("Restore", "恢复"),
-        effect: (
-            "Clients see the topic again. This site must be the home.",
-            "客户端将重新看到该主题。本站点必须是主站点。",
-        ),
-        fields: &[NAME],
-        operation: "restore_topic",
-        body: |it| Ok(json!({ "name": it.get("name") })),
-        command: |it| it.line("link kept restore {id} --as={name} --namespace={ns}"),
-        ..KEPT
-    },
-    Action {
-        id: "discard-topic",
-        title: ("Discard", "丢弃"),
-        effect: ("Deletes the kept topic with its records.", "删除暂存的主题及其全部消息。"),
-        risk: Risk::DestroysData,
-        operation: "discard_topic",
-        command: |it| it.line("link kept discard {id} --namespace={ns}"),
-        ..KEPT
     },
 ];
 

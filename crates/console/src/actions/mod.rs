@@ -3,6 +3,7 @@
 //!
 //! The form is a page at `do/ID`, which the script shows as a dialog. The page's address names the object.
 //! Invariants: only a POST changes anything. A refused form keeps its input, except passwords.
+//! A form that deletes or skips messages runs only after it has shown their number, and the viewer has typed the name.
 
 mod access;
 mod alerts;
@@ -25,15 +26,19 @@ pub use row::WRITE_QUEUES;
 use crate::Outcome;
 use crate::parts::frame::{self, Screen};
 use crate::parts::{self, icon, text};
-use crate::view::View;
+use crate::view::{Ask, View};
 use icondata_lu as lu;
 use input::{Fault, Input};
 use maud::{Markup, html};
+use ops::admin::loss::Loss;
 use ops::admin::{AdminError, ErrorKind, Result};
+use ops::text::query::encoded;
 use row::{Action, Control, Field, Risk};
 use serde_json::Value;
 
 const CONFIRM: &str = "confirm";
+/// A hidden field with the input for which the form shows its loss.
+const COUNTED: &str = "counted";
 
 fn find(id: &str) -> Option<&'static Action> {
     data::ACTIONS
@@ -89,13 +94,16 @@ pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
     let input = Input { view, action };
     // The script asks for the step `show` to update the command.
     let first_step = action.opens_with_preview.then_some("preview");
-    let (body, error) = match view.form.as_ref().map(|form| form.get("step")).or(first_step) {
-        None | Some("show") => (form(&input, None, html! {}), None),
+    let step = view.form.as_ref().map(|form| form.get("step")).or(first_step);
+    let counted = if step == Some("show") { Ok(Loss::default()) } else { count_loss(&input).await };
+    let loss = counted.as_ref().copied().unwrap_or_default();
+    let (body, error) = match step {
+        None | Some("show") => (form(&input, loss, None, html! {}), None),
         Some(step) => {
             let is_preview = action.only_previews || (action.has_preview && step == "preview");
-            match (submit(&input, is_preview).await, is_preview) {
-                (Err(fault), _) => (form(&input, Some(&fault), html! {}), Some(fault.error)),
-                (Ok(answer), true) => (form(&input, None, (action.preview)(view, answer)?), None),
+            match (submit(&input, counted, is_preview).await, is_preview) {
+                (Err(fault), _) => (form(&input, loss, Some(&fault), html! {}), Some(fault.error)),
+                (Ok(answer), true) => (form(&input, loss, None, (action.preview)(view, answer)?), None),
                 (Ok(answer), false) if answer["job"].is_object() => {
                     return Ok(Outcome::Redirect(view.link("job", &[("name", &answer["job"]["id"].to_string())])));
                 }
@@ -110,28 +118,58 @@ pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
     Ok(Outcome::Page { html, error })
 }
 
-async fn submit(input: &Input<'_>, is_preview: bool) -> std::result::Result<Value, Fault> {
-    let Input { view, action } = *input;
+/// Begins a request about the form's object.
+fn about<'a>(input: &Input<'a>, operation: &'static str) -> Ask<'a> {
+    input.action.names.iter().fold(input.view.ask(operation), |ask, name| ask.name(input.get(name)))
+}
+
+/// The request that the filled form stands for.
+fn request<'a>(input: &Input<'a>) -> std::result::Result<Ask<'a>, Fault> {
+    let action = input.action;
     if let Some(field) = action.fields.iter().find(|field| field.is_required && input.get(field.name).is_empty()) {
         return Err(input.fault(field.name, ("Fill in this field.", "请填写此项。")));
     }
-    let mut body = (action.body)(input)?;
+    let ask = about(input, action.operation).body((action.body)(input)?);
+    let given = action.parameters.iter().filter_map(|name| Some((*name, input.optional(name)?)));
+    Ok(given.chain(action.fixed.iter().copied()).fold(ask, |ask, (name, value)| ask.with(name, value)))
+}
+
+async fn count_loss(input: &Input<'_>) -> std::result::Result<Loss, Fault> {
+    input.view.backend.loss(request(input)?.request).await.map_err(|error| Fault { field: blame(input, &error), error })
+}
+
+/// The value of [`COUNTED`].
+fn counted_input(input: &Input) -> String {
+    let fields = input.action.fields.iter().filter(|field| field.control != Control::Password);
+    fields.map(|field| encoded(input.get(field.name)) + "&").collect()
+}
+
+async fn submit(
+    input: &Input<'_>,
+    loss: std::result::Result<Loss, Fault>,
+    is_preview: bool,
+) -> std::result::Result<Value, Fault> {
+    let Input { view, action } = *input;
+    let mut ask = request(input)?;
+    let has_loss = !loss?.is_empty();
     if is_preview && action.has_preview {
-        body["dry_run"] = true.into();
-    } else if action.risk == Risk::DestroysData && typed_name(view) != name_to_type(input) {
+        ask.request.body["dry_run"] = true.into();
+    } else if has_loss && view.form.as_ref().is_none_or(|form| form.get(COUNTED) != counted_input(input)) {
+        return Err(input.fault(CONFIRM, ("Check the number of messages, and confirm.", "请核对消息数量后确认。")));
+    } else if (has_loss || action.risk == Risk::DestroysData) && typed_name(view) != name_to_type(input) {
         return Err(input.fault(CONFIRM, ("The typed name differs.", "输入的名称不一致。")));
     }
-    let ask = |operation| action.names.iter().fold(view.ask(operation), |ask, name| ask.name(input.get(name)));
     if let Some(operation) = action.new_by
-        && ask(operation).get::<Value>().await.is_ok()
+        && about(input, operation).get::<Value>().await.is_ok()
     {
         return Err(input.fault("name", ("This name is taken.", "该名称已存在。")));
     }
-    let given = action.parameters.iter().filter_map(|name| Some((*name, input.optional(name)?)));
-    let ask = given
-        .chain(action.fixed.iter().copied())
-        .fold(ask(action.operation), |ask, (name, value)| ask.with(name, value));
-    let answer: Value = ask.body(body).get().await.map_err(|error| Fault { field: blame(input, &error), error })?;
+    let answer: Value = ask.get().await.map_err(|error| Fault { field: blame(input, &error), error })?;
+    if let Some(count @ 1..) = answer["remaining_records"].as_u64() {
+        let why =
+            say!(view, "{count} records remain. Restore again to continue.", "还剩 {count} 条消息，请再次恢复以继续。");
+        return Err(Fault { field: None, error: AdminError::conflict(why) });
+    }
     if answer["delivered"] == false {
         return Err(Fault { field: None, error: AdminError::conflict(text::plain(&answer["error"])) });
     }
@@ -164,7 +202,8 @@ fn typed_name<'a>(view: &'a View) -> &'a str {
 
 /// The object's name as the form shows it, because nobody can type a control character.
 fn name_to_type(input: &Input) -> String {
-    text::long(input.get(input.action.names.first().or(input.action.parameters.first()).unwrap_or(&"name")))
+    let first = input.action.names.first().or(input.action.parameters.first());
+    text::long(input.get(first.filter(|name| **name != "id" || input.get("name").is_empty()).unwrap_or(&"name")))
 }
 
 fn next_page(input: &Input) -> String {
@@ -174,7 +213,7 @@ fn next_page(input: &Input) -> String {
     input.view.link(page, &fields)
 }
 
-fn form(input: &Input, fault: Option<&Fault>, preview: Markup) -> Markup {
+fn form(input: &Input, loss: Loss, fault: Option<&Fault>, preview: Markup) -> Markup {
     let Input { view, action } = *input;
     let is_field = |name: &&&str| action.fields.iter().any(|field| field.name == **name);
     let subject = action.names.iter().chain(action.parameters).chain(&["name", "user"]).filter(|name| !is_field(name));
@@ -189,7 +228,13 @@ fn form(input: &Input, fault: Option<&Fault>, preview: Markup) -> Markup {
         @if let Some(error) = error_of(None) { p.notice.bad role="alert" { (icon(lu::LuCircleX)) (error) } }
         @for field in action.fields { (control(view, field, input.get(field.name), error_of(Some(field.name)))) }
         (preview)
-        @if action.risk == Risk::DestroysData {
+        @if !loss.is_empty() {
+            @let Loss { deleted, skipped, .. } = loss;
+            (parts::hidden(&[(COUNTED, &counted_input(input))]))
+            p #loss .notice.bad { (icon(lu::LuTriangleAlert))
+                (say!(view, "{loss}", "此操作最多将删除 {deleted} 条消息，跳过 {skipped} 条消息。")) }
+        }
+        @if action.risk == Risk::DestroysData || !loss.is_empty() {
             @let name = name_to_type(input);
             @let error = error_of(Some(CONFIRM));
             div.field {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The links of a namespace with the namespace's role, its orphans and its kept topics; and one link.
 
+use super::topics::kept;
 use crate::actions::{button, primary};
 use crate::parts::chart::{tile, tiles};
 use crate::parts::deliveries::{notice, owner};
@@ -13,7 +14,7 @@ use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::links::OrphanSet;
-use ops::admin::links::shapes::{KeptReason, Link, LinkDirection, LinkKind, LinkState, Site, SiteRole};
+use ops::admin::links::shapes::{Link, LinkDirection, LinkKind, LinkState, Site, SiteRole};
 use ops::text::shell::quoted;
 
 const LAG: Words = ("Lag", "延迟");
@@ -53,7 +54,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         @if site.as_ref().is_ok_and(|site| site.role != SiteRole::Primary) { (button(view, "promote-site", &[])) }
         (button(view, "create-import", &[])) (button(view, "create-copy", &[])) (create)
     };
-    let body = html! { (table) (orphans) (parts::or_failure(view, site.map(|site| kept(view, &site)))) };
+    let body = html! { (table) (orphans) (parts::or_failure(view, site.map(|site| kept(view, &site.kept_topics)))) };
     Ok(Screen::new("links", view.t(("Links", "站点链接")), body).state(line).buttons(buttons))
 }
 
@@ -267,25 +268,4 @@ async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
         (parts::command(view.look, &line))
         (table.card(("Orphans", "孤儿消息"), ("No orphans.", "没有孤儿消息。")))
     })
-}
-
-fn kept(view: &View, site: &Site) -> Markup {
-    let table = Table::new(view, &site.kept_topics)
-        .text(("Topic", "主题"), |it| text::name(&it.name))
-        .text(("Reason", "原因"), |it| {
-            view.t(match it.reason {
-                KeptReason::Deleted => ("Deleted at the home site", "已在主站点删除"),
-                KeptReason::Recopied => ("Replaced by a fresh copy", "已被重新复制的数据取代"),
-                KeptReason::Orphans => ("Holds orphans", "含有孤儿消息"),
-            })
-        })
-        .number(("Partitions", "分区数"), |it| it.partition_count)
-        .number(("Goes", "删除时间"), |it| text::maybe(it.until_ms, |at_ms| text::moment(view, at_ms)))
-        .actions(|it| {
-            let this = [("name", it.name.as_str()), ("id", it.id.as_str())];
-            html! { (button(view, "restore-topic", &this)) (button(view, "discard-topic", &this)) }
-        });
-    html! { @if !site.kept_topics.is_empty() {
-        (table.card(("Kept topics", "暂存的主题"), ("No kept topics.", "没有暂存的主题。")))
-    } }
 }

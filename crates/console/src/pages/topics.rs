@@ -14,6 +14,7 @@ use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::groups::{GroupAnswer, GroupSummary};
 use ops::admin::history::History;
+use ops::admin::kept::{KeptReason, KeptTopic};
 use ops::admin::topics::{TopicAck, TopicAnswer, TopicSummary};
 
 /// The diagram looks for readers among this many groups, those with the most lag first.
@@ -37,6 +38,11 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .number(("Records", "消息数"), |it| text::count(it.records))
         .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
         .listing(&list, parts::nothing(view, lu::LuLayers, ("No topics yet", "还没有主题"), sentence, offer));
+    let restorable = match view.backend.allows("kept_topics") {
+        true => view.ask("kept_topics").passing("q", "contains").rows::<KeptTopic>().await,
+        false => Ok(Vec::new()),
+    };
+    let body = html! { (body) (parts::or_failure(view, restorable.map(|topics| kept(view, &topics)))) };
     let state = view.t(("Logs that keep their records after a read.", "消息被读取后仍会保留的日志。"));
     Ok(Screen::new("topics", view.t(("Topics", "主题")), body).state(state).buttons(create))
 }
@@ -261,4 +267,27 @@ fn validation(view: &View, topic: &TopicAnswer) -> Markup {
         }
     };
     parts::card(view.t(("Validation", "校验")), button(view, "validate-topic", &fields), body)
+}
+
+pub(super) fn kept(view: &View, topics: &[KeptTopic]) -> Markup {
+    let table = Table::new(view, topics)
+        .text(("Topic", "主题"), |it| text::name(&it.name))
+        .text(("Reason", "原因"), |it| {
+            view.t(match it.reason {
+                KeptReason::Deleted => ("Deleted", "已删除"),
+                KeptReason::Trimmed => ("Trimmed records", "被删除的旧消息"),
+                KeptReason::Recopied => ("Replaced by a fresh copy", "已被重新复制的数据取代"),
+                KeptReason::Orphans => ("Holds orphans", "含有孤儿消息"),
+            })
+        })
+        .number(("Partitions", "分区数"), |it| it.partition_count)
+        .number(("Records", "消息数"), |it| text::maybe(it.records, text::count))
+        .number(("Goes", "删除时间"), |it| text::maybe(it.until_ms, |at_ms| text::moment(view, at_ms)))
+        .actions(|it| {
+            let this = [("name", it.name.as_str()), ("id", it.id.as_str())];
+            html! { (button(view, "restore-topic", &this)) (button(view, "discard-topic", &this)) }
+        });
+    html! { @if !topics.is_empty() {
+        (table.card(("Kept topics", "暂存的主题"), ("No kept topics.", "没有暂存的主题。")))
+    } }
 }

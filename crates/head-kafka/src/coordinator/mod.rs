@@ -119,6 +119,8 @@ pub struct Groups {
     /// Restored groups whose session timers start at the next call that supplies the time.
     asleep: BTreeSet<u64>,
     is_awake: bool,
+    /// See [`ShardChange::ExpiryHold`].
+    is_expiry_held: bool,
     /// The namespaces whose home is another site.
     suspended: BTreeSet<NamespaceId>,
     /// The capacity of the latest request.
@@ -138,6 +140,7 @@ impl Groups {
             check_from: 0,
             asleep: BTreeSet::new(),
             is_awake: false,
+            is_expiry_held: false,
             suspended: BTreeSet::new(),
             capacity: Capacity::default(),
         }
@@ -493,7 +496,7 @@ impl Groups {
                 break;
             }
             looked_at += 1;
-            if self.is_suspended(*number) {
+            if self.is_expiry_held || self.is_suspended(*number) {
                 continue;
             }
             let before = out.pairs.len();
@@ -621,6 +624,7 @@ impl Coordinator for Groups {
     fn observe(&mut self, change: ShardChange<'_>) {
         match change {
             ShardChange::Catalog(catalog) => self.topics.catalog = catalog.clone(),
+            ShardChange::ExpiryHold(hold) => self.is_expiry_held = hold.is_some(),
             ShardChange::Followed(pair) => self.configs.apply(pair),
             _ => {}
         }
@@ -688,6 +692,10 @@ impl StateStore for Groups {
             return;
         }
         self.asleep.extend(self.stored.apply(pair));
+    }
+
+    fn offset_keys(&self, topic: TopicId) -> Vec<Bytes> {
+        self.stored.offset_keys(topic)
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {

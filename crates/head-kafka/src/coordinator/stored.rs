@@ -345,6 +345,17 @@ impl Stored {
         keys
     }
 
+    /// The keys of all offsets in a topic. The topic's name is not among them: the next commit stores it again.
+    pub fn offset_keys(&self, topic: TopicId) -> Vec<Bytes> {
+        let mut keys = Vec::new();
+        for group in self.groups.values() {
+            for (&(_, partition), _) in group.offsets.range((topic, i32::MIN)..=(topic, i32::MAX)) {
+                keys.push(Key::Offset { name: group.name.clone(), topic, partition }.encode());
+            }
+        }
+        keys
+    }
+
     /// The value that `snapshot` emits for this key.
     pub fn value(&self, key: &Bytes) -> Option<Bytes> {
         let Ok(decoded) = Key::decode(key) else { return self.foreign.get(key).cloned() };

@@ -204,7 +204,8 @@ impl Sessions {
         let now_ms = self.now.wall_ms;
         let pair = self.session_pair(session).map(|pair| self.departed(session, pair));
         let starts_clean = self.arrivals.get(session).and_then(Request::open).is_some_and(|open| open.clean_start);
-        let is_over = starts_clean || pair.as_ref().is_none_or(|pair| pair.due_ms <= now_ms);
+        let is_held = self.is_expiry_held(session);
+        let is_over = starts_clean || pair.as_ref().is_none_or(|pair| pair.due_ms <= now_ms && !is_held);
         let will_waits = self.is_will_waiting(session);
         let is_due = |will: MessageValue<'_>| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored);
         if !will_waits && self.will(session).is_some_and(is_due) {
@@ -216,6 +217,8 @@ impl Sessions {
             self.end(session);
         } else if let Some(request) = self.arrivals.remove(session) {
             self.admit(session, request, pair.is_some());
+        } else if is_held {
+            self.held.insert(session.clone());
         } else if let Some(pair) = pair {
             self.start_timers(session, pair);
         } else if !will_waits {

@@ -119,6 +119,10 @@ pub struct Sessions {
     /// The time of the latest call, without sudden jumps: a wrong clock must not expire every session.
     now: Now,
     jump_guard: JumpGuard,
+    /// See [`ShardChange::ExpiryHold`].
+    expiry_hold_ms: Option<u64>,
+    /// The sessions and retained messages whose timers start again at the end of the hold.
+    held: BTreeSet<Key>,
     /// The capacity of the latest request.
     capacity: Capacity,
     retained_bytes_max: usize,
@@ -149,6 +153,8 @@ impl Sessions {
             chain_index: 0,
             now: Now::default(),
             jump_guard: JumpGuard::default(),
+            expiry_hold_ms: None,
+            held: BTreeSet::new(),
             capacity: Capacity::default(),
             retained_bytes_max: settings.retained_bytes_max as usize,
             sys_interval_ms: settings.sys_interval_ms,
@@ -230,6 +236,7 @@ impl Sessions {
                 PURGE => self.purge(key),
                 _ if self.suspended.contains(&key.namespace()) => {}
                 SESSION => self.step(&key),
+                RETAINED if self.is_expiry_held(&key) => drop(self.held.insert(key)),
                 RETAINED => self.remove(Table::Durable, key),
                 SHARE => self.end_share_if_unused(key),
                 PRESENCE => self.check_presence(key),
@@ -238,6 +245,26 @@ impl Sessions {
                 SWEEP => self.continue_sweep(&key),
                 SYSTEM => self.tick(key),
                 _ => {}
+            }
+        }
+    }
+
+    fn stored_due_ms(&self, key: &Key) -> Option<u64> {
+        key.due_ms(self.store.get(Table::Durable, key)?)
+    }
+
+    /// True if the stored deadline of this pair has passed, but only by a clock that the shard does not trust yet.
+    fn is_expiry_held(&self, key: &Key) -> bool {
+        let Some(hold_ms) = self.expiry_hold_ms else { return false };
+        // A pair in use has the deadline 0.
+        self.stored_due_ms(key).is_some_and(|due_ms| (1..=hold_ms.min(self.now.wall_ms)).contains(&due_ms))
+    }
+
+    fn set_expiry_hold(&mut self, hold_ms: Option<u64>) {
+        self.expiry_hold_ms = hold_ms;
+        for key in std::mem::take(&mut self.held) {
+            if let Some(due_ms) = self.stored_due_ms(&key) {
+                self.store.wake_at(due_ms, key);
             }
         }
     }
@@ -385,6 +412,7 @@ impl Coordinator for Sessions {
                 self.arrivals.values_mut().for_each(|request| renew_ctx(&mut request.ctx, access));
                 self.rights_changed();
             }
+            ShardChange::ExpiryHold(hold_ms) => self.set_expiry_hold(hold_ms),
             ShardChange::LogCapacity(capacity) => self.change_log_capacity(capacity),
             ShardChange::StorageBytes(bytes) => self.queue_settings = limits::queue_settings(&self.settings, bytes),
             _ => {}

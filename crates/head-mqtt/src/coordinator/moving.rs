@@ -50,6 +50,8 @@ impl Sessions {
             // Each node has its own clocks and settings.
             now: _,
             jump_guard: _,
+            expiry_hold_ms: _,
+            held: _,
             shares_client_ids: _,
             retained_bytes_max: _,
             sys_interval_ms: _,

@@ -129,3 +129,22 @@ fn retained_messages_are_listed_and_deleted_by_filter_and_by_right() {
     let totals: Totals = ask(&mut rig, &Principal::System, Inquiry::Totals);
     assert_eq!((totals.retained, totals.retained_payload_bytes), (2_102, 3_301));
 }
+
+#[test]
+fn a_start_with_a_clock_far_ahead_ends_no_session_and_no_retained_message() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let counts = |rig: &mut Rig| [sessions(rig).len(), retained(rig, &Principal::System, None).0.len()];
+    let mut rig = Rig::new(5, Settings::default());
+    rig.ask("a", "connect id=a session-expiry=600");
+    rig.ask("a", "publish t x retain expiry=600; disconnect");
+    rig.now.wall_ms += YEAR_MS;
+    rig.crash();
+    rig.wait(60_000);
+    rig.now.wall_ms -= YEAR_MS;
+    // This session's timer stands in for the retention check, which this rig leaves out.
+    rig.ask("b", "connect id=b session-expiry=1; disconnect");
+    rig.wait(2_000);
+    assert_eq!(counts(&mut rig), [1, 1]);
+    rig.wait(600_000);
+    assert_eq!(counts(&mut rig), [0, 0]);
+}

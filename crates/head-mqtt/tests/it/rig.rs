@@ -40,7 +40,7 @@ pub struct Rig {
     /// The budget of new connections.
     pub memory: Budget,
     pub shards: Shards,
-    now: Now,
+    pub now: Now,
     connections: BTreeMap<String, ConnectionId>,
     clients: BTreeMap<ConnectionId, (String, Client)>,
     last_connection: u64,
@@ -52,7 +52,7 @@ impl Rig {
     pub fn new(level: u8, settings: Settings) -> Rig {
         let head = Mqtt { settings: Arc::new(settings), ..Mqtt::default() };
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-        let config = ShardConfig { retention_check_ms: 1 << 40, ..ShardConfig::default() };
+        let config = ShardConfig { retention_check_ms: 1 << 40, stores_time: true, ..ShardConfig::default() };
         let shard_head = head.clone();
         let mut shards = Shards::new(now, config, move || vec![shard_head.coordinator()]);
         shards.run(now);

@@ -245,7 +245,7 @@ impl Registry {
             && let Some(mut entry) = self.halves.take(namespace, number)
         {
             let is_over = entry.check_count >= self.tuned(entry.namespace, Tunable::TransactionChecksMax)
-                || now.wall_ms.saturating_sub(entry.half.stored_ms) > AGE_MS_MAX;
+                || (!self.is_expiry_held && now.wall_ms.saturating_sub(entry.half.stored_ms) > AGE_MS_MAX);
             if is_over {
                 self.give_up(now, number, &entry);
             } else if !planted(Bug::HalfNeverChecked) && self.ask_producer(number, &entry).is_some() {

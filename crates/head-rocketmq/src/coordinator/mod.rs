@@ -52,6 +52,8 @@ const SWEEP_MS: u64 = 5_000;
 pub struct Registry {
     declared: Declared,
     access: Arc<Access>,
+    /// See [`ShardChange::ExpiryHold`].
+    is_expiry_held: bool,
     pairs: pairs::Pairs,
     halves: halves::Halves,
     members: members::Members,
@@ -96,6 +98,7 @@ impl Registry {
         Registry {
             declared,
             access: Arc::default(),
+            is_expiry_held: false,
             pairs: pairs::Pairs::default(),
             halves: halves::Halves::default(),
             members: members::Members::default(),
@@ -252,6 +255,7 @@ impl Coordinator for Registry {
             halves: _,
             declared: _,
             access: _,
+            is_expiry_held: _,
             clock: _,
             capacity: _,
             out: _,
@@ -334,8 +338,10 @@ impl Coordinator for Registry {
     }
 
     fn observe(&mut self, change: ShardChange<'_>) {
-        if let ShardChange::Access(access) = change {
-            self.access = access.clone();
+        match change {
+            ShardChange::Access(access) => self.access = access.clone(),
+            ShardChange::ExpiryHold(hold) => self.is_expiry_held = hold.is_some(),
+            _ => {}
         }
     }
 }
@@ -357,6 +363,10 @@ impl StateStore for Registry {
     fn apply(&mut self, pair: &KvPair) {
         self.index_half(pair);
         self.pairs.apply(pair);
+    }
+
+    fn offset_keys(&self, topic: TopicId) -> Vec<Bytes> {
+        self.pairs.keys_of_topic(topic)
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {

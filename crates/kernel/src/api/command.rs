@@ -242,6 +242,8 @@ pub enum Command {
 
     /// A request of a link between sites. Replies with [`crate::Reply::Mirror`].
     Mirror(Box<mirror::Request>),
+    /// Like `Trim`, but an administrator can recover the records for a time, under this random id. Needs format 5.
+    TrimRecoverably { trim: Trim, id: TopicId },
 }
 
 /// The shard that may decide a command. Any other shard answers with [`crate::Reply::not_owner`].
@@ -264,6 +266,8 @@ impl Owner {
                 | logs::Request::Align { .. }
                 | logs::Request::Append { .. }
                 | logs::Request::Orphans { .. }
+                | logs::Request::KeptRanges { .. }
+                | logs::Request::DiscardTrim { .. }
                 | logs::Request::ForgetOrphans { .. } => Owner::Addressee,
                 logs::Request::SiteStatus
                 | logs::Request::SetSiteStatus { .. }
@@ -296,6 +300,7 @@ impl Command {
             | Command::Read(_)
             | Command::Locate(_)
             | Command::Trim(_)
+            | Command::TrimRecoverably { .. }
             | Command::Describe(_)
             | Command::Find(_)
             | Command::Acquire(_)
@@ -418,6 +423,8 @@ pub enum Isolation {
     Stable,
     /// Like `Stable`, but the kernel removes markers and aborted batches. A head that decodes records uses this level.
     Committed,
+    /// Like `Committed`, with the records of recoverable trims. Only for an administrator, and from format 5 on.
+    Trimmed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

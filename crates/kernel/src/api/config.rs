@@ -6,7 +6,7 @@ use model::ShardId;
 use model::format::FormatGate;
 use model::limits::BLOCK_BYTES;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The default of [`ShardConfig::shared_bytes_min`]. A shared run costs each queue about 100 bytes of memory until
 /// consumed.
@@ -57,6 +57,14 @@ pub struct ShardConfig {
     pub queue_cache_bytes_max: u64,
     /// Interval between retention passes.
     pub retention_check_ms: u64,
+    /// Deleted topics and operators' trims stay recoverable for this long. 0 erases at once.
+    pub recoverable_ms: u64,
+    /// The driver sets this flag while the disk is nearly full. Recoverable data is then erased.
+    pub is_disk_short: Arc<AtomicBool>,
+    /// The shard stores the time, so that its next start notices a clock that is far ahead (`journal/clock.rs`).
+    pub stores_time: bool,
+    /// The start skips that comparison, because an operator knows that the stop was long.
+    pub trusts_clock_at_start: bool,
     /// Memory budget for the volatile queues of all shards that share `volatile_used`. At the limit they reject
     /// publishes.
     pub volatile_bytes_max: u64,
@@ -95,6 +103,10 @@ impl Default for ShardConfig {
             block_cache_bytes_max: 64 * 1024 * 1024,
             queue_cache_bytes_max: QUEUE_CACHE_BYTES_MAX,
             retention_check_ms: 5_000,
+            recoverable_ms: 0,
+            is_disk_short: Arc::default(),
+            stores_time: false,
+            trusts_clock_at_start: false,
             volatile_bytes_max: 256 * 1024 * 1024,
             volatile_used: SharedUsage::default(),
             lease_bytes_max: 96 * 1024 * 1024,

@@ -72,6 +72,12 @@ pub trait StateStore: Any + Send {
         Vec::new()
     }
 
+    /// The keys of the groups' offsets in a topic. The shard keeps these pairs with a deleted topic, and applies them
+    /// again if an administrator restores the topic, possibly under another name.
+    fn offset_keys(&self, _topic: TopicId) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// Emits all durable state for a checkpoint, in any order that `apply` accepts. Keys are unique.
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair));
 
@@ -356,6 +362,9 @@ pub enum ShardChange<'a> {
     Catalog(&'a Catalog),
     /// The disk has filled up, or has space again.
     LogCapacity(LogCapacity),
+    /// `Some` while the wall clock is not trusted, because it has jumped far ahead to this time. No stored state may
+    /// expire at a deadline up to this time, until `None` follows. A hold at the start comes before the first timeout.
+    ExpiryHold(Option<u64>),
     /// The size of the disk, for limits that are a share of it. Comes once, before the first request.
     StorageBytes(u64),
     /// A pair of the coordinator whose [`Properties::follower`] this one is. The rules of [`StateStore::apply`] hold,

@@ -68,7 +68,7 @@ impl Reply {
             Command::Acquire(_) => Reply::Acquired(Err(LeaseError::NotOwner)),
             Command::Resolve(_) => Reply::Resolved(Err(LeaseError::NotOwner)),
             Command::Ledgers(_) => Reply::Ledgers(Err(LeaseError::NotOwner)),
-            Command::Trim(_) => Reply::Trimmed(Err(TrimError::NotOwner)),
+            Command::Trim(_) | Command::TrimRecoverably { .. } => Reply::Trimmed(Err(TrimError::NotOwner)),
             Command::DeclareTopic(_) => Reply::Declared(Err(DeclareError::NotOwner)),
             Command::AlterTopic(_) => Reply::Altered(Err(AlterError::NotOwner)),
             Command::DeleteTopic { .. } => Reply::Deleted(Err(DeleteError::NotOwner)),

@@ -10,6 +10,10 @@ use model::Lsn;
 pub struct ShardStats {
     pub partitions: u64,
     pub topics: u64,
+    /// Deleted topics that can still be restored. `topics` and `partitions` leave them out.
+    pub recoverable_topics: u64,
+    /// The wall clock is far ahead, and nothing expires because of that jump.
+    pub expiry_held: bool,
     pub producers: u64,
     /// Memory of declared objects and of the coordinators' state.
     pub declared_bytes: u64,

@@ -10,10 +10,13 @@ use crate::api::error::{AlterError, DeclareError, DeleteError, Full, violation};
 use crate::auth::{Access, Action, CopyOf, Resource};
 use crate::catalog::choice::{self, Choice, Counts};
 use crate::catalog::{Catalog, Placement, Topic};
-use crate::limits::footprint::{Footprint, Tally};
+use crate::limits::footprint::{Footprint, Sums, Tally};
+use crate::mirror::kept::Label;
+use crate::mirror::logs::KeptFor;
+use crate::mirror::table::visible;
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, NamespaceId, PartitionId, ShardId, TopicId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum size of the settings that a head stores with a topic.
@@ -33,10 +36,46 @@ pub struct Topics {
     /// Without the broker's own topics, so that the moment of their creation moves no other topic.
     on_shards: Counts,
     pub tally: Tally,
+    pub(crate) recoverable: Recoverable,
     /// The number of topics with [`Ack::Written`].
     pub written_count: u64,
     /// The last frame that changed a topic.
     pub last_lsn: Lsn,
+}
+
+/// The deleted topics that can still be restored.
+#[derive(Debug, Default)]
+pub(crate) struct Recoverable {
+    /// By namespace and owner, and then by the time of the deletion.
+    pub by_owner: Sums<BTreeSet<(u64, TopicId)>>,
+    /// Apart from the other tallies, because these topics give way instead of causing a refusal.
+    pub tally: Tally,
+}
+
+impl Recoverable {
+    fn deleted_ms(topic: &Topic) -> Option<u64> {
+        let label = Label::of(&topic.name).filter(|_| topic.namespace.is_hidden())?;
+        (label.why == KeptFor::Recovery).then_some(label.since_ms)
+    }
+
+    fn add(&mut self, topic: &Topic, deleted_ms: u64) {
+        let namespace = visible(topic.namespace);
+        self.tally.add(namespace, topic.owner.as_ref(), Footprint::of_topic(topic));
+        self.by_owner.entry((namespace, topic.owner.clone())).or_default().insert((deleted_ms, topic.id));
+    }
+
+    fn remove(&mut self, topic: &Topic, deleted_ms: u64) {
+        let namespace = visible(topic.namespace);
+        self.tally.remove(namespace, topic.owner.as_ref(), Footprint::of_topic(topic));
+        let key = (namespace, topic.owner.clone());
+        if self.by_owner.get_mut(&key).is_some_and(|ids| ids.remove(&(deleted_ms, topic.id)) && ids.is_empty()) {
+            self.by_owner.remove(&key);
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.by_owner.values().map(BTreeSet::len).sum()
+    }
 }
 
 impl Topics {
@@ -49,6 +88,7 @@ impl Topics {
             partitions: 0,
             on_shards: Default::default(),
             tally,
+            recoverable: Recoverable::default(),
             written_count: 0,
             last_lsn: Lsn(0),
         }
@@ -57,13 +97,15 @@ impl Topics {
     pub(crate) fn put(&mut self, lsn: Lsn, topic: Arc<Topic>) {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
-        self.written_count += u64::from(topic.settings.ack() == Ack::Written);
+        self.written_count += u64::from(topic.settings.ack() == Ack::Written && !topic.namespace.is_hidden());
         self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
         if let Some((check, first)) = Check::of_topic(&topic.name, &topic.settings.stored).zip(topic.partitions.first())
         {
             self.checks.entry(topic.namespace).or_default().insert(first.partition, check);
         }
-        if !crate::api::system::owns(topic.namespace, &topic.name) {
+        if let Some(deleted_ms) = Recoverable::deleted_ms(&topic) {
+            self.recoverable.add(&topic, deleted_ms);
+        } else if !crate::api::system::owns(topic.namespace, &topic.name) {
             self.tally.add(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
             for (shard, count) in choice::counts(&topic.partitions) {
                 *self.on_shards.entry(shard).or_default() += count;
@@ -78,7 +120,7 @@ impl Topics {
         if let Some(topic) = self.catalog.remove(id) {
             self.catalog.sources.count(topic.namespace, &topic.name, topic.settings.sources(), -1);
             self.partitions -= topic.partitions.len() as u64;
-            self.written_count -= u64::from(topic.settings.ack() == Ack::Written);
+            self.written_count -= u64::from(topic.settings.ack() == Ack::Written && !topic.namespace.is_hidden());
             if let Some(first) = topic.partitions.first() {
                 self.by_log.remove(&first.partition);
                 if let Some(checks) = self.checks.get_mut(&topic.namespace)
@@ -88,7 +130,9 @@ impl Topics {
                     self.checks.remove(&topic.namespace);
                 }
             }
-            if !crate::api::system::owns(topic.namespace, &topic.name) {
+            if let Some(deleted_ms) = Recoverable::deleted_ms(&topic) {
+                self.recoverable.remove(&topic, deleted_ms);
+            } else if !crate::api::system::owns(topic.namespace, &topic.name) {
                 self.tally.remove(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
                 for (shard, count) in choice::counts(&topic.partitions) {
                     self.on_shards.entry(shard).and_modify(|sum| *sum -= count);

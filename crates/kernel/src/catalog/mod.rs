@@ -57,6 +57,8 @@ pub struct Catalog {
     trail: Trail<TopicId>,
     /// The number of the broker's own topics in `by_name`.
     own_count: usize,
+    /// The number of kept topics.
+    hidden_count: usize,
     /// The catalogs of the other home shards. Only [`Catalog::merged`] fills this map.
     other_home_shards: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
@@ -224,9 +226,9 @@ impl Catalog {
         self.own_count
     }
 
-    /// Number of topics in all namespaces, without the broker's own topics.
+    /// Number of topics in all namespaces, without the broker's own topics and the kept topics.
     pub fn topic_count(&self) -> usize {
-        self.by_name.size() - self.own_count
+        self.by_name.size() - self.own_count - self.hidden_count
             + self.other_home_shards.values().map(|part| part.topic_count()).sum::<usize>()
     }
 
@@ -386,6 +388,8 @@ impl Catalog {
         if system::owns(topic.namespace, &topic.name) && self.named(topic.namespace, &topic.name).is_none() {
             self.own_count += 1;
         }
+        self.hidden_count +=
+            usize::from(topic.namespace.is_hidden() && self.named(topic.namespace, &topic.name).is_none());
         if let Some(before) = self.by_id.get(&topic.id).cloned() {
             self.count_on_shards(&before, -1);
         }
@@ -401,6 +405,8 @@ impl Catalog {
         if system::owns(topic.namespace, &topic.name) && self.named(topic.namespace, &topic.name).is_some() {
             self.own_count -= 1;
         }
+        self.hidden_count -=
+            usize::from(topic.namespace.is_hidden() && self.named(topic.namespace, &topic.name).is_some());
         self.count_on_shards(&topic, -1);
         self.by_id.remove_mut(&id);
         self.by_name.remove_mut(&(topic.namespace, topic.name.clone()));

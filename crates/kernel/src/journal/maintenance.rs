@@ -56,16 +56,27 @@ pub(super) struct Maintenance {
     retention_from: Option<PartitionId>,
     /// The number of finished retention passes.
     pass_count: u64,
-    jump_guard: JumpGuard,
     settle_set: bool,
     /// When the last frame was closed.
     last_frame_us: u64,
     frames_seen: u64,
 }
 
+/// The state of `clock.rs`.
+#[derive(Debug, Default)]
+pub(super) struct Clock {
+    pub guard: JumpGuard,
+    pub is_held: bool,
+    pub started_us: u64,
+    /// The stored time at the start, and now.
+    pub found_ms: Option<u64>,
+    pub stored_ms: Option<u64>,
+    /// See [`crate::ledger::queue::TtlExtension::arrived_before_ms`].
+    pub arrived_before_ms: Option<u64>,
+}
+
 impl Journal {
     pub(super) fn start_maintenance(&mut self, now: Now) {
-        self.maintenance.jump_guard.read(now);
         self.maintenance.frames_seen = self.tail.next().0;
         self.timers.set(now.mono_us_after_ms(self.config.retention_check_ms), Timer::Retention);
     }
@@ -91,13 +102,16 @@ impl Journal {
     }
 
     fn retention_slice(&mut self, now: Now) {
-        let now = self.maintenance.jump_guard.read(now);
+        let now = self.trusted_time(now);
         let from = self.maintenance.retention_from.take().unwrap_or(PartitionId(0));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(from).take(PARTITIONS_A_SLICE).collect();
         let mut chunks = CHUNKS_A_SLICE;
         let mut removals = Vec::new();
         for id in &ids {
-            self.check_compaction(now, *id);
+            // A compaction removes tombstones by the wall clock.
+            if !self.is_expiry_held() {
+                self.check_compaction(now, *id);
+            }
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             // Keep the records that have not been fed to the bound queues yet. On a full disk they may expire anyway,
             // because retention must be able to free space.
@@ -146,7 +160,7 @@ impl Journal {
     fn spared_from(&self, partition: &Partition) -> Option<Offset> {
         let sites = self.state.sites();
         let namespace = partition.hosted.namespace;
-        if sites.has_no_orders() || (self.is_storage_full() && !namespace.is_hidden()) {
+        if !namespace.is_hidden() && (sites.has_no_orders() || self.is_storage_full()) {
             return None;
         }
         let is_suspended = namespace.is_hidden() || sites.role(namespace) != SiteRole::Primary;

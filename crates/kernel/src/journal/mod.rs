@@ -18,7 +18,9 @@
 //!   3. Frame numbers are dense.
 
 mod borrowed;
+mod clock;
 mod drops;
+mod kept;
 mod limits;
 mod maintenance;
 mod open_checks;
@@ -85,6 +87,7 @@ pub(crate) struct Journal {
     compaction: spill::compaction::Compaction,
     timers: Wheel<maintenance::Timer>,
     maintenance: maintenance::Maintenance,
+    clock: maintenance::Clock,
     stored: Stored,
     /// By shard: that shard's last report of its declared bytes.
     declared_elsewhere: std::collections::BTreeMap<model::ShardId, crate::limits::footprint::Sums<u64>>,
@@ -257,8 +260,16 @@ impl Journal {
     }
 
     pub(crate) fn stats(&self) -> ShardStats {
+        let deleted = self.state.hosted_deleted.iter().filter_map(|id| self.state.hosted.get(id));
+        let deleted_count: usize = deleted.map(|topic| topic.partitions.len()).sum();
         ShardStats {
-            partitions: self.state.partitions.len().saturating_sub(self.state.topics.catalog.own_count()) as u64,
+            partitions: self
+                .state
+                .partitions
+                .len()
+                .saturating_sub(self.state.topics.catalog.own_count() + deleted_count) as u64,
+            recoverable_topics: self.state.topics.recoverable.count() as u64,
+            expiry_held: self.is_expiry_held(),
             topics: self.state.topics.catalog.topic_count() as u64,
             written_topics: self.state.topics.written_count,
             unsynced_bytes: self.written.unsynced_bytes,

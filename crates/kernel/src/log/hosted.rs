@@ -6,6 +6,9 @@ use crate::api::command::{Ack, Compaction};
 use model::{NamespaceId, PartitionId, ShardId, TopicId};
 use std::sync::Arc;
 
+/// Begins the hidden name of a deleted topic that is still recoverable (`mirror/kept.rs`).
+pub(crate) const RECOVERABLE: &str = "recoverable";
+
 /// The topic metadata that a shard needs to serve its partitions. All local partitions of the topic share it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hosted {
@@ -25,6 +28,12 @@ pub struct Hosted {
 }
 
 impl Hosted {
+    /// True if the topic is deleted, and only kept for a restore.
+    #[inline]
+    pub fn is_deleted(&self) -> bool {
+        self.namespace.is_hidden() && self.name.starts_with(RECOVERABLE)
+    }
+
     /// The home shard that keeps the topic of this partition. A home shard issues the ids of its partitions.
     ///
     /// Only a salvage breaks that rule: the default namespace adopts nameless partitions of any issuer.

@@ -12,9 +12,10 @@
 //! ```
 //! Invariants (`invariants::partition`):
 //!   1. `visible_start <= start` and `visible_start <= stable <= high <= next`. None of them ever decreases.
-//!   2. Runs and then tail entries cover `visible_start..next` in order, without overlap. Only salvage leaves gaps
+//!   2. Runs and then tail entries cover `stored_start..next` in order, without overlap. Only salvage leaves gaps
 //!      between runs, and reads skip those gaps.
 //!   3. A batch leaves the runs or the tail only once the trim that removed it is durable.
+//!   4. `stored_start` equals `visible_start`, unless an operator's trim is still recoverable (`tables/kept.rs`).
 
 use crate::api::account::Account;
 use crate::format::v1::segment::Run;
@@ -74,6 +75,8 @@ pub struct Partition {
 
     // Durable: folded from records and stored in checkpoints.
     pub start: Offset,
+    /// The first trimmed offset that is still recoverable.
+    pub kept_from: Option<Offset>,
     pub next: Offset,
     /// Leader epochs under which something was appended, with the first offset of each.
     pub epochs: Box<[(LeaderEpoch, Offset)]>,
@@ -96,6 +99,8 @@ pub struct Partition {
     /// The last frame that changed this partition.
     pub last_lsn: Lsn,
     pub visible_start: Offset,
+    /// Storage may drop the records before this offset: [`Partition::needed_from`] as of the last durable frame.
+    pub stored_start: Offset,
     pub high: Offset,
     pub watches: Option<Box<BTreeSet<(ConnectionId, u64)>>>,
     /// Changed since the last checkpoint's cut.
@@ -121,6 +126,7 @@ impl Partition {
             index: row.index,
             epoch_base: row.epoch_base,
             start: Offset(0),
+            kept_from: None,
             next: Offset(0),
             epochs: Box::default(),
             producers: PartitionProducers::default(),
@@ -133,11 +139,17 @@ impl Partition {
             run_bytes: 0,
             last_lsn: Lsn(0),
             visible_start: Offset(0),
+            stored_start: Offset(0),
             high: Offset(0),
             watches: None,
             dirty: false,
             captured: 0,
         }
+    }
+
+    /// The first offset that must stay stored, for readers or for the recovery of a trim.
+    pub fn needed_from(&self) -> Offset {
+        self.kept_from.unwrap_or(self.start)
     }
 
     /// The epoch that clients see while its shard is in `shard_epoch`.
@@ -187,14 +199,14 @@ impl Partition {
     /// its size.
     pub fn release(&mut self, mut released: impl FnMut(&RunRef) -> u64) -> u64 {
         let tail_bytes = self.tail_bytes;
-        let gone = self.tail_index(self.visible_start);
+        let gone = self.tail_index(self.stored_start);
         for entry in self.tail.drain(..gone) {
             self.tail_bytes -= u64::from(entry.bytes);
         }
         if self.tail.is_empty() && self.tail.capacity() > 64 {
             self.tail = VecDeque::new();
         }
-        let gone = self.run_index(self.visible_start);
+        let gone = self.run_index(self.stored_start);
         self.run_bytes -= self.runs.drain(..gone).map(|run| released(&run)).sum::<u64>();
         tail_bytes - self.tail_bytes
     }

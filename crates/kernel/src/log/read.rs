@@ -13,7 +13,7 @@ pub use crate::log::walk::Walk;
 use crate::api::command::{Ctx, Isolation, Read};
 use crate::api::error::ReadError;
 use crate::api::reply::ReadReply;
-use crate::auth::Action;
+use crate::auth::{Action, Resource};
 use crate::format::v1::segment::{Run, SegmentIndex};
 use crate::log::append::{allowed, check_epoch};
 use crate::log::partition::{Partition, RunRef};
@@ -55,7 +55,14 @@ pub fn end_of(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::High => partition.high,
         Isolation::Stable | Isolation::Committed => partition.stable(),
+        // `stable()` never lies before the start, and so would release the trimmed records of an open transaction.
+        Isolation::Trimmed => partition.transactions.as_ref().map_or(partition.high, |lists| lists.stable),
     }
+}
+
+/// The first offset that can be read at this isolation level.
+pub fn start_of(partition: &Partition, isolation: Isolation) -> Offset {
+    if isolation == Isolation::Trimmed { partition.stored_start } else { partition.visible_start }
 }
 
 /// Checks a read and finds its source. Changes nothing.
@@ -67,12 +74,14 @@ pub fn plan(
     ctx: &Ctx,
     read: &Read,
 ) -> Result<Source, ReadError> {
-    if !allowed(ctx, &partition.hosted, Action::Read) {
+    if !allowed(ctx, &partition.hosted, Action::Read)
+        || (read.isolation == Isolation::Trimmed && !ctx.may(Resource::Node, Action::Alter))
+    {
         return Err(ReadError::Denied);
     }
     check_epoch(partition.leader_epoch(shard_epoch), read.leader_epoch).map_err(ReadError::Epoch)?;
     let at_end = planted(Bug::ValidOffsetOutOfRange) && read.from == partition.high;
-    if read.from < partition.visible_start || read.from > partition.high || at_end {
+    if read.from < start_of(partition, read.isolation) || read.from > partition.high || at_end {
         return Err(ReadError::OutOfRange { start: partition.visible_start, high: partition.high });
     }
     let end = end_of(partition, read.isolation);
@@ -100,7 +109,7 @@ pub fn from_tail(partition: &Partition, tail: &Tail, read: &Read) -> ReadReply {
 pub fn reply(partition: &Partition, read: &Read, mut chunks: Vec<Bytes>, next: Offset) -> ReadReply {
     let mut aborted = Vec::new();
     match (read.isolation, &partition.transactions) {
-        (Isolation::Committed, _) => chunks = committed(partition, chunks),
+        (Isolation::Committed | Isolation::Trimmed, _) => chunks = committed(partition, chunks),
         (Isolation::Stable, Some(transactions)) if !chunks.is_empty() => {
             aborted.extend(transactions.aborted_within(read.from..next).map(|one| (one.producer, one.first)));
             // Some clients expect this order for each producer, and others sort the list themselves.

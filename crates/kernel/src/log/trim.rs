@@ -91,15 +91,20 @@ pub fn retention(
 
 /// Stored size of the partition's untrimmed records.
 pub fn stored_bytes(partition: &Partition, segments: &Segments) -> u64 {
+    bytes_from(partition, segments, partition.start)
+}
+
+/// Stored size of the partition's records from `start` on.
+pub fn bytes_from(partition: &Partition, segments: &Segments, start: Offset) -> u64 {
     // Exclude the trimmed part of a run, or every pass would find the same surplus again. Wholly trimmed runs also stay
     // listed until the trim is durable.
-    let at = partition.run_index(partition.start);
+    let at = partition.run_index(start);
     let gone = partition.runs[..at].iter().filter_map(|run_ref| Some(segments.run(run_ref)?.1.bytes)).sum::<u64>();
-    let begun = partition.runs.get(at).filter(|run_ref| run_ref.first < partition.start);
+    let begun = partition.runs.get(at).filter(|run_ref| run_ref.first < start);
     let begun = begun.and_then(|run_ref| segments.run(run_ref)).map_or(0, |(index, run)| {
-        run.bytes - index.blocks_from(run, partition.start).iter().map(|block| u64::from(block.bytes)).sum::<u64>()
+        run.bytes - index.blocks_from(run, start).iter().map(|block| u64::from(block.bytes)).sum::<u64>()
     });
-    let trimmed = partition.tail.iter().take_while(|entry| entry.end() <= partition.start);
+    let trimmed = partition.tail.iter().take_while(|entry| entry.end() <= start);
     let trimmed: u64 = trimmed.map(|entry| u64::from(entry.bytes)).sum();
     partition.run_bytes - gone - begun + partition.tail_bytes - trimmed
 }

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The names of the topics that a mirror has set aside.
+//! The names of the topics that a deletion or a mirror has set aside.
 //!
 //! Such a topic lives in the hidden twin of its namespace, where no head looks. Its name tells every hosting shard
 //! what the topic was: `reason/since ms/first index/topic id/former name`.
 
+use crate::log::hosted::RECOVERABLE;
 use crate::mirror::logs::KeptFor;
 use model::TopicId;
 use std::sync::Arc;
@@ -16,8 +17,12 @@ pub(crate) struct Label<'a> {
     pub name: &'a str,
 }
 
-const WORDS: [(KeptFor, &str); 3] =
-    [(KeptFor::Deletion, "deleted"), (KeptFor::Recopy, "replaced"), (KeptFor::Orphans, "orphans")];
+const WORDS: [(KeptFor, &str); 4] = [
+    (KeptFor::Deletion, "deleted"),
+    (KeptFor::Recopy, "replaced"),
+    (KeptFor::Orphans, "orphans"),
+    (KeptFor::Recovery, RECOVERABLE),
+];
 
 impl Label<'_> {
     /// The topic's name in the hidden namespace. It includes the id, because two kept topics can share a former name.

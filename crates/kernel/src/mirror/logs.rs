@@ -87,6 +87,10 @@ pub enum Request {
     Restore { topic: TopicId, name: Option<Arc<str>> },
     /// In the home shard: deletes a topic of `Kept` with its records. Answered with `Done`.
     Discard { topic: TopicId },
+    /// On each of [`crate::Catalog::shards_of`], from format 5 on. Answered with `KeptRanges`.
+    KeptRanges { after: Option<PartitionId> },
+    /// On each of [`crate::Catalog::shards_of`], from format 5 on: makes a trim final. Answered with `Done`.
+    DiscardTrim { id: TopicId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -111,6 +115,12 @@ pub enum Answer {
     /// By partition id. An empty list is the end.
     Orphans(Vec<Orphans>),
     Kept(Vec<Kept>),
+    KeptRanges {
+        /// By partition id. An empty list is the end.
+        ranges: Vec<KeptRange>,
+        /// See [`crate::shard::ShardConfig::recoverable_ms`].
+        recoverable_ms: u64,
+    },
 }
 
 /// A moment in one shard's log. After a restart or a move, an old cursor selects every partition.
@@ -318,7 +328,7 @@ impl OrphanRange {
     }
 }
 
-/// A topic, or some partitions of a topic, that a mirror has set aside. No client sees such a topic.
+/// A topic, or some partitions of a topic, that a deletion or a mirror has set aside. No client sees such a topic.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Kept {
     pub topic: TopicId,
@@ -339,6 +349,22 @@ pub enum KeptFor {
     Recopy,
     /// The partitions hold orphans, and stay until an operator discards them.
     Orphans,
+    /// The topic was deleted at this site, and stays for [`crate::shard::ShardConfig::recoverable_ms`] at most.
+    Recovery,
+}
+
+/// The offsets `from..to` of one partition, which belong to a kept topic or to a recoverable trim.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct KeptRange {
+    /// The id of the kept topic, or of the trim.
+    pub id: TopicId,
+    pub topic: TopicId,
+    pub index: u32,
+    pub partition: PartitionId,
+    pub from: Offset,
+    pub to: Offset,
+    /// The wall-clock time of the trim. `None` for a kept topic.
+    pub trimmed_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -161,7 +161,7 @@ fn apply_transfer(
             (Some(namespace), partition, Origin::of_stored(batch.header()), batch)
         }
     };
-    let log = journal.state().partitions.get(partition).filter(|log| log.queue.is_none() && !log.hosted.is_mirror);
+    let log = journal.state().partitions.served(partition).filter(|log| log.queue.is_none() && !log.hosted.is_mirror);
     let Some(log) = log.filter(|log| namespace.is_none_or(|namespace| namespace == log.hosted.namespace)) else {
         journal.count_partition_drop(partition, DropReason::Deleted, batch.header().record_count.max(0) as u64);
         mark(journal);

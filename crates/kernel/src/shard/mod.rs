@@ -337,6 +337,8 @@ impl Shard {
         if self.journal.has_failed() || self.is_quiescing || self.moving.is_arriving() {
             return;
         }
+        self.journal.read_clock(now);
+        self.queues().follow_clock(now);
         for alarm in self.journal.expire(now) {
             match alarm {
                 Alarm::Admission => {
@@ -400,12 +402,14 @@ impl Shard {
                 self.wake_admit(now);
             }
             self.journal.forget_surplus();
+            self.placements().sweep_if_due(now);
             self.queues().feed_pending(now);
             if !self.mirrors.roles.is_idle() {
                 self.tend_roles(now);
             }
             self.leases(now).serve();
             self.queues().dispatch(now);
+            self.journal.store_time(now);
         }
         let log_capacity = self.journal.log_capacity();
         if std::mem::replace(&mut self.log_capacity, log_capacity) != log_capacity {

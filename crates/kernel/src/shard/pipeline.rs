@@ -427,7 +427,8 @@ impl Shard {
             | Command::Find(_)
             | Command::Acquire(_)
             | Command::Ledgers(_)
-            | Command::Trim(_) => match self.journal.has_unsynced_acks() {
+            | Command::Trim(_)
+            | Command::TrimRecoverably { .. } => match self.journal.has_unsynced_acks() {
                 false => self.call_part_synced(now, ctx, request_id, command),
                 true => self.await_sync(now, ctx, request_id, command),
             },
@@ -437,7 +438,7 @@ impl Shard {
             Command::DeclareTopic(declare) => self.declare_topic(now, ctx, request_id, &declare),
             Command::DeclareExchange(declare) => self.declare_exchange(now, ctx, request_id, declare),
             Command::AlterTopic(alter) => self.placements().alter_topic(ctx, request_id, &alter),
-            Command::DeleteTopic { topic } => self.placements().delete_topic(ctx, request_id, topic),
+            Command::DeleteTopic { topic } => self.placements().delete_topic(now, ctx, request_id, topic),
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
                 self.coordinators().coordinate(now, ctx, request_id, which, &input, None)
             }
@@ -461,7 +462,8 @@ impl Shard {
             Command::Find(find) => self.journal.find(ctx, request_id, *find),
             Command::Acquire(acquire) => self.leases(now).acquire(ctx, request_id, acquire),
             Command::Ledgers(manage) => self.leases(now).manage(ctx, request_id, &manage),
-            Command::Trim(trim) => self.journal.trim(ctx, request_id, &trim),
+            Command::Trim(trim) => self.journal.trim(now, ctx, request_id, &trim, None),
+            Command::TrimRecoverably { trim, id } => self.journal.trim(now, ctx, request_id, &trim, Some(id)),
             _ => unreachable!("`call_part` passes only these commands"),
         }
     }
@@ -635,7 +637,7 @@ fn awaited_frame(journal: &Journal, command: &Command) -> Option<Lsn> {
         Command::Read(read) => frame_of(&read.partition),
         Command::Locate(locate) => frame_of(&locate.partition),
         Command::Find(find) => frame_of(&find.partition),
-        Command::Trim(trim) => frame_of(&trim.partition),
+        Command::Trim(trim) | Command::TrimRecoverably { trim, .. } => frame_of(&trim.partition),
         Command::Ledgers(manage) => manage.partitions.iter().filter_map(frame_of).max(),
         // A long poll need not wait here, because the sync wakes it like any new record.
         Command::Acquire(acquire) if acquire.wait_ms == 0 => {

@@ -77,7 +77,7 @@ impl ProducerOps<'_> {
     pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: &Publish) {
         let is_alias_denied =
             ctx.principal.has_limits() && !self.queues.with(self.journal).may_feed_aliases(ctx, publish);
-        let Some(partition) = self.journal.state().partitions.get(publish.partition) else {
+        let Some(partition) = self.journal.state().partitions.served(publish.partition) else {
             // With several shards, the partition's placement may still be in flight.
             if self.journal.config().shard_count > 1 {
                 self.producers.gaps.refused(publish.partition, None, publish.batch.header());
@@ -184,7 +184,7 @@ impl ProducerOps<'_> {
         if self.journal.has_failed() {
             return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(PublishError::LogFailed)));
         }
-        let partition = self.journal.state().partitions.get(publish.partition);
+        let partition = self.journal.state().partitions.served(publish.partition);
         let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, publish));
         let after = partition.map_or(Lsn(0), |partition| partition.last_lsn).max(self.journal.state().placement_lsn);
         match decision {
@@ -236,7 +236,7 @@ impl ProducerOps<'_> {
 
 /// True if the partition accepts the batch only once a scan has found a key in every record.
 pub(super) fn needs_key_check(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
-    let partition = journal.state().partitions.get(publish.partition);
+    let partition = journal.state().partitions.served(publish.partition);
     let decision = partition.map(|partition| append::decide(partition, journal.epoch(), ctx, publish));
     decision == Some(append::Decision::Refuse(PublishError::KeysUnknown))
 }
@@ -263,7 +263,7 @@ fn is_first_of_transaction(partition: &Partition, publish: &Publish) -> bool {
 pub(super) fn partition_to_join<'a>(journal: &'a Journal, ctx: &Ctx, publish: &Publish) -> Option<&'a Partition> {
     publish.transaction.as_ref().filter(|transaction| transaction.joins && publish.batch.header().transactional())?;
     let lacks_join = append::Decision::Refuse(PublishError::NotInTransaction);
-    let partition = journal.state().partitions.get(publish.partition)?;
+    let partition = journal.state().partitions.served(publish.partition)?;
     (append::decide(partition, journal.epoch(), ctx, publish) == lacks_join).then_some(partition)
 }
 
@@ -306,7 +306,7 @@ fn is_retry(stored: &[u8], batch: &Batch) -> bool {
 /// True if the publish is a duplicate or too large, and so needs no tail space. A parked duplicate could fall out of
 /// the dedupe window and lose its offset.
 pub(super) fn needs_no_capacity(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
-    let partition = journal.state().partitions.get(publish.partition);
+    let partition = journal.state().partitions.served(publish.partition);
     partition.is_some_and(|partition| {
         matches!(
             append::decide(partition, journal.epoch(), ctx, publish),

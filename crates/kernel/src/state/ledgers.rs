@@ -10,6 +10,7 @@ use crate::api::account::Account;
 use crate::ledger::group::Delta;
 use crate::limits::footprint::Tally;
 use crate::log::partition::{HostedLedger, Partition};
+use crate::mirror::table::visible;
 use crate::state::State;
 use model::{Lsn, PartitionId, TopicId};
 use std::collections::BTreeSet;
@@ -53,7 +54,7 @@ impl LedgerIndex {
     /// Applies a delta, and creates the ledger if necessary.
     fn put(&mut self, lsn: Lsn, partition: &mut Partition, group: &Arc<str>, delta: &Delta) {
         self.partitions.insert(partition.id);
-        let namespace = (partition.hosted.topic != TopicId::NONE).then_some(partition.hosted.namespace);
+        let namespace = (partition.hosted.topic != TopicId::NONE).then_some(visible(partition.hosted.namespace));
         let account = namespace.map(|namespace| Account { namespace, user: None });
         let new = || Box::new(HostedLedger { account, ..HostedLedger::default() });
         let hosted = partition.ledgers.get_or_insert_default().entry(group.clone()).or_insert_with(new);

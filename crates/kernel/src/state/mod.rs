@@ -44,6 +44,7 @@ use crate::mirror::table::{SITES, SiteTable};
 use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use crate::tables::copy_positions::COPY_POSITIONS;
 use crate::tables::delay_counts::{self, DELAY_COUNTS, DelayCount, DelayCounts};
+use crate::tables::kept::{self, KEPT_TRIMS};
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -77,6 +78,12 @@ impl Partitions {
     #[inline]
     pub fn get(&self, id: PartitionId) -> Option<&Partition> {
         self.by_id.get(&id).map(|partition| &**partition)
+    }
+
+    /// Like `get`, for a client's command: the partitions of a deleted topic do not exist, even while they are kept.
+    #[inline]
+    pub fn served(&self, id: PartitionId) -> Option<&Partition> {
+        self.get(id).filter(|partition| !partition.hosted.is_deleted())
     }
 
     pub fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
@@ -143,6 +150,8 @@ pub struct State {
     // Volatile.
     /// A hosted topic has had a check since the start.
     has_hosted_checks: bool,
+    /// The hosted topics that are deleted, but still recoverable.
+    pub(crate) hosted_deleted: BTreeSet<TopicId>,
     /// Total size of the tail's batches, counting a shared batch once per partition.
     pub spread_bytes: u64,
     pub ledgers: LedgerIndex,
@@ -180,6 +189,7 @@ impl State {
             partitions: Partitions::new(),
             hosted: BTreeMap::new(),
             has_hosted_checks: false,
+            hosted_deleted: BTreeSet::new(),
             partition_next: PartitionId::first_of(catalog.shard()).0,
             topics: Topics::new(catalog),
             routes: Routes::default(),
@@ -292,6 +302,11 @@ impl State {
                     hosted.last_lsn = lsn;
                     self.changes.pair(*which, &pair.key);
                 }
+                if *which == KEPT_TRIMS
+                    && let Some((id, _)) = kept::kept_from(pair)
+                {
+                    self.change(id, lsn);
+                }
                 self.fold_pair(lsn, *which, pair);
                 self.count_pair(*which, pair);
             }
@@ -348,6 +363,13 @@ impl State {
     #[inline]
     pub fn site_role(&self, namespace: NamespaceId) -> SiteRole {
         self.sites().role(namespace)
+    }
+
+    /// A namespace may be missing from the access tables just because it is newer than they are. It counts as deleted
+    /// only if the tables have already issued its id.
+    pub(crate) fn is_namespace_deleted(&self, namespace: NamespaceId) -> bool {
+        let access = &self.published_access;
+        namespace.0 < access.namespace_next() && access.home_shards().get(namespace).is_none()
     }
 
     pub(crate) fn account_usage(&self) -> Option<&AccountUsage> {
@@ -462,7 +484,7 @@ impl State {
     fn host(&mut self, hosted: &Arc<Hosted>, rows: &[HostedRow], lsn: Lsn) {
         rows.iter().for_each(|row| self.leave_other_topic(row.partition, hosted.topic));
         self.changes.hosted(hosted.topic);
-        self.has_hosted_checks |= hosted.check.is_some();
+        self.track_hosted(hosted);
         let topic = self
             .hosted
             .entry(hosted.topic)
@@ -496,6 +518,18 @@ impl State {
         // A link asks only for changed partitions, and must not overlook the records of a restored topic.
         for id in arrived {
             self.change(id, lsn);
+            let ledgers = self.partitions.get(id).and_then(|partition| partition.ledgers.as_deref());
+            let groups: Vec<Arc<str>> = ledgers.into_iter().flat_map(BTreeMap::keys).cloned().collect();
+            groups.iter().for_each(|group| self.mark_ledger(id, group, 0));
+        }
+    }
+
+    fn track_hosted(&mut self, hosted: &Hosted) {
+        self.has_hosted_checks |= hosted.check.is_some();
+        if hosted.is_deleted() {
+            self.hosted_deleted.insert(hosted.topic);
+        } else {
+            self.hosted_deleted.remove(&hosted.topic);
         }
     }
 
@@ -512,6 +546,7 @@ impl State {
             if hosted.partitions.is_empty() {
                 self.changes.hosted(topic);
                 self.hosted.remove(&topic);
+                self.hosted_deleted.remove(&topic);
                 self.forget_copy_positions(topic);
             }
         }
@@ -615,6 +650,12 @@ impl State {
         {
             self.topics.set_access(lsn, access);
         }
+        if which == KEPT_TRIMS
+            && let Some((id, from)) = kept::kept_from(pair)
+            && let Some(partition) = self.partitions.get_mut(id)
+        {
+            partition.kept_from = from;
+        }
         if which == SITES {
             self.topics.catalog.fold_site_pair(pair);
             self.topics.last_lsn = lsn;
@@ -633,7 +674,7 @@ impl State {
             }
             Object::Topic(topic) => self.topics.put(Lsn(0), Arc::new(topic)),
             Object::Hosted(hosted) => {
-                self.has_hosted_checks |= hosted.check.is_some();
+                self.track_hosted(&hosted);
                 let hosted = HostedTopic { hosted: Arc::new(hosted), partitions: BTreeSet::new() };
                 self.hosted.insert(hosted.hosted.topic, hosted);
             }

@@ -17,6 +17,8 @@ pub(crate) struct Stored {
     pub partitions: BTreeMap<PartitionId, (NamespaceId, u64)>,
     /// A report can arrive before its quota does.
     pub elsewhere: BTreeMap<NamespaceId, BTreeMap<ShardId, u64>>,
+    /// A sum has moved by a step since the last [`crate::journal::Journal::take_stored_change`].
+    pub has_changed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +40,8 @@ impl Stored {
         let namespace = partition.map(namespace_of).or(before.map(|(namespace, _)| namespace))?;
         let sum = self.sums.get_mut(&namespace)?;
         // A segment's block is the smallest chunk that has a size, so an emptied partition needs its own case.
-        let filled = partition.filter(|partition| partition.start < partition.next);
-        let bytes = filled.map_or(0, |partition| trim::stored_bytes(partition, segments));
+        let filled = partition.filter(|partition| partition.needed_from() < partition.next);
+        let bytes = filled.map_or(0, |partition| trim::bytes_from(partition, segments, partition.needed_from()));
         sum.bytes = sum.bytes + bytes - before.map_or(0, |(_, bytes)| bytes);
         match bytes {
             0 => self.partitions.remove(&id),

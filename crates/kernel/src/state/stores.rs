@@ -7,10 +7,12 @@ use crate::api::coordinator::{Coordinator, Properties, StateStore};
 use crate::auth::registry::Registry;
 use crate::mirror::table::SiteTable;
 use crate::tables::account_usage::AccountUsage;
+use crate::tables::clock::ClockTable;
 use crate::tables::copy_positions::CopyPositions;
 use crate::tables::delay_counts::DelayCounts;
 use crate::tables::fanouts::FanoutTable;
 use crate::tables::jobs::Jobs;
+use crate::tables::kept::{KeptOffsets, KeptTrims};
 use crate::tables::lineages::Lineages;
 use crate::tables::outbox::Outbox;
 use crate::tables::recalls::Recalls;
@@ -79,6 +81,9 @@ pub(crate) fn kernel_stores(registry: Registry, outbox: Outbox) -> Vec<HostedSto
         HostedStore::of_table(FanoutTable::new()),
         HostedStore::of_table(Lineages::new()),
         HostedStore::of_table(CopyPositions::new()),
+        HostedStore::of_table(KeptTrims::new()),
+        HostedStore::of_table(KeptOffsets::new()),
+        HostedStore::of_table(ClockTable::new()),
         HostedStore::of_table(TransactionTable::default()),
         HostedStore::of_table(SiteTable::default()),
         HostedStore::of_table(AccountUsage::default()),

@@ -56,7 +56,7 @@ impl TransactionIndex {
     pub(crate) fn make_visible(&mut self, partition: &mut Partition, stable: Offset) {
         let Some(transactions) = &mut partition.transactions else { return };
         transactions.stable = transactions.stable.max(stable);
-        transactions.forget_aborted_before(partition.visible_start);
+        transactions.forget_aborted_before(partition.stored_start);
         self.changed(partition);
     }
 

@@ -181,7 +181,7 @@ impl StateStore for AccountUsage {
 }
 
 /// False for the node's own key-value pairs: users and grants, transfers, fan-outs, site statuses,
-/// lineages, and the accounts.
+/// lineages, recoverable deletions, the time, and the accounts.
 pub(crate) fn has_accounts(which: u8) -> bool {
     !matches!(
         which,
@@ -189,6 +189,9 @@ pub(crate) fn has_accounts(which: u8) -> bool {
             | crate::tables::outbox::OUTBOX
             | crate::tables::fanouts::FANOUTS
             | crate::tables::lineages::LINEAGES
+            | crate::tables::kept::KEPT_TRIMS
+            | crate::tables::kept::KEPT_OFFSETS
+            | crate::tables::clock::CLOCK
             | crate::mirror::table::SITES
             | ACCOUNT_USAGE
     )

@@ -5,10 +5,12 @@
 //! kind of WAL entry, and a change to a row commits atomically with everything else in its frame.
 
 pub mod account_usage;
+pub mod clock;
 pub mod copy_positions;
 pub mod delay_counts;
 pub mod fanouts;
 pub mod jobs;
+pub mod kept;
 pub mod lineages;
 pub mod outbox;
 pub mod recalls;

@@ -20,6 +20,22 @@ pub(crate) trait Codec: Sized + Send {
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
 
+/// Stores these types as `borsh` encodes them.
+macro_rules! borsh_codec {
+    ($($stored:ty),+) => {$(
+        impl $crate::tables::table::Codec for $stored {
+            fn encode(&self) -> bytes::Bytes {
+                borsh::to_vec(self).expect("a vector takes every write").into()
+            }
+
+            fn decode(bytes: &[u8]) -> Option<Self> {
+                borsh::from_slice(bytes).ok()
+            }
+        }
+    )+};
+}
+pub(crate) use borsh_codec;
+
 /// Declares the rows of one [`Table`].
 pub(crate) trait Row: 'static {
     /// See [`StateStore::which`].

@@ -80,7 +80,7 @@ impl Script {
         let (name, index) = word.split_once('/').expect("topic/index");
         let index: usize = index.parse().expect("an index");
         let id = self.topics.get(name).copied().unwrap_or(TopicId::NONE);
-        let known = self.system.members[0].shard.catalog().by_id(&super::system::ctx(0), id).cloned();
+        let known = self.system.members[0].shard.catalog().get(id).cloned();
         match known.as_ref().and_then(|topic| topic.partitions.get(index)) {
             Some(placement) => (placement.shard, placement.partition),
             None => (ShardId(0), PartitionId(1_000_000)),
@@ -205,6 +205,19 @@ impl Script {
                 let topic = self.topics.remove(line.words[1]).unwrap_or(TopicId::NONE);
                 self.system.submit(ShardId(0), connection, request_id, Command::DeleteTopic { topic });
             }
+            // As a client, whose deletion is recoverable. Later lines act like a head with an old catalog.
+            "delete_as_client" => {
+                let ctx = crate::api::command::Ctx {
+                    principal: crate::auth::Principal::Anonymous,
+                    ..super::system::ctx(connection)
+                };
+                let command = Command::DeleteTopic { topic: self.topics[line.words[1]] };
+                self.system.submit_as(ShardId(0), &ctx, request_id, command);
+            }
+            "restore" => {
+                let request = crate::mirror::logs::Request::Restore { topic: self.topics[line.words[1]], name: None };
+                self.system.submit(ShardId(0), connection, request_id, request.command());
+            }
             "publish" => {
                 let (shard, partition) = self.partition(line.words[1]);
                 let batch = self.batch(&line);
@@ -234,7 +247,7 @@ impl Script {
                     partition,
                     from: Offset(line.number("from").unwrap_or(0)),
                     bytes_max: line.number("max").unwrap_or(1_000_000),
-                    isolation: Isolation::High,
+                    isolation: if line.words.contains(&"trimmed") { Isolation::Trimmed } else { Isolation::High },
                     leader_epoch,
                     watch: line.number("watch"),
                 };
@@ -258,7 +271,12 @@ impl Script {
             "trim" => {
                 let (shard, partition) = self.partition(line.words[1]);
                 let before = line.number("before").map(Offset);
-                self.system.submit(shard, connection, request_id, Command::Trim(Trim { partition, before }));
+                let trim = Trim { partition, before };
+                let command = match line.number("id") {
+                    Some(id) => Command::TrimRecoverably { trim, id: TopicId([id; 16]) },
+                    None => Command::Trim(trim),
+                };
+                self.system.submit(shard, connection, request_id, command);
             }
             "init" => self.system.submit(ShardId(0), connection, request_id, Command::InitProducer),
             "count" => {
@@ -414,6 +432,7 @@ pub(super) fn describe(reply: &Reply) -> String {
         Reply::Deleted(Err(error)) => format!("error {error:?}"),
         Reply::Producer(Err(error)) => format!("error {error:?}"),
         Reply::Coordinated(Err(error)) => format!("error {error:?}"),
+        Reply::Mirror(answer) => format!("{answer:?}"),
         other => panic!("{other:?} is about queues"),
     }
 }
@@ -451,6 +470,9 @@ fn check(name: &str) {
                 producer_expiry_ms: parsed.number("expiry_ms").unwrap_or(defaults.producer_expiry_ms),
                 volatile_bytes_max: parsed.number("volatile").unwrap_or(defaults.volatile_bytes_max),
                 scratch_bytes_max: parsed.number("scratch").unwrap_or(defaults.scratch_bytes_max),
+                recoverable_ms: parsed.number("recoverable_ms").unwrap_or(defaults.recoverable_ms),
+                stores_time: parsed.words.contains(&"stores_time"),
+                retention_check_ms: parsed.number("check_ms").unwrap_or(defaults.retention_check_ms),
                 ..defaults
             };
             let shard_count = parsed.words[1].parse().expect("a count");
@@ -494,6 +516,8 @@ scripts!(
     locate,
     trim_and_retention,
     clock_jumps,
+    clock_at_start,
+    recoverable,
     topics,
     two_shards,
     spill_and_cold_reads,

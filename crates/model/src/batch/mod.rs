@@ -709,7 +709,7 @@ mod scan;
 mod stored;
 
 pub use marker::{Marker, is_transactional, transactional};
-pub use relabel::{dense_from, renumbered};
+pub use relabel::{cut_at, dense_from, renumbered};
 pub use scan::{Keys, RecordSummary, look_for_keys, scan};
 pub use stored::EMPTY_OFFSETS_MAX;
 

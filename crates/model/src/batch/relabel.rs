@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Makes a batch that one log has stored fit for another log, where the records get new offsets.
+//! Makes a batch that one log has stored fit for another log.
 //!
 //! Owns: which batches keep their record bytes, and how the other batches are rebuilt.
 //! Must not know: the meaning of the new producer fields.
 
-use super::{ATTRIBUTE_TRANSACTIONAL, Batch, BatchError, Builder, CRC_START, Header, Numbering, Records};
+use super::{ATTRIBUTE_TRANSACTIONAL, Batch, BatchError, Builder, CRC_START, Header, Numbering, Records, Thinned};
 use crate::compression::Compression;
 use crate::{Offset, crc};
 use bytes::Bytes;
@@ -21,6 +21,29 @@ pub fn renumbered(batch: &Batch, Numbering { producer_id, producer_epoch, base_s
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     let header = Header { crc, attributes, producer_id, producer_epoch, base_sequence, ..batch.header };
     Batch { bytes: bytes.into(), header }
+}
+
+/// The records of one stored batch before the offset `to`, at their own offsets and under `numbering`.
+///
+/// Returns `None` if no such record exists. Only a batch that ends behind `to` is decompressed.
+///
+/// # Errors
+/// The records cannot be decoded.
+pub fn cut_at(stored: &Batch, to: Offset, numbering: Numbering) -> Result<Option<Batch>, BatchError> {
+    if stored.header.next_offset() <= to {
+        return Ok(Some(renumbered(stored, numbering)));
+    }
+    let count = to.0.saturating_sub(stored.header.base_offset.0) as i32;
+    // A tombstone that has no horizon yet gets one that never comes.
+    let thinned = super::thinned(&stored.bytes, &stored.header, i64::MAX, |record| record.offset_delta < count);
+    let mut bytes = match thinned.map_err(|_| BatchError::Record)? {
+        Thinned::Whole => stored.bytes.to_vec(),
+        Thinned::Thinner(bytes) => bytes.to_vec(),
+        Thinned::Gone => return Ok(None),
+    };
+    bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
+    let header = Header::read(&bytes).ok_or(BatchError::Length)?;
+    Ok(Some(renumbered(&Batch { bytes: bytes.into(), header }, numbering)))
 }
 
 /// The records of one stored batch from offset `from` on, without holes and under `numbering`.

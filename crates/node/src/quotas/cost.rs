@@ -65,6 +65,7 @@ impl Cost {
             | Command::Credit(_)
             | Command::Locate(_)
             | Command::Trim(_)
+            | Command::TrimRecoverably { .. }
             | Command::DeleteTopic { .. }
             | Command::Describe(_)
             | Command::InitProducer

@@ -247,6 +247,12 @@ contract::declare_settings! {
         "Size of one file of the write-ahead log. auto = a sixteenth of a shard's tail, at least 1MiB.";
     retention_check_ms: u64 = "retention.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "5s", None,
         "Interval between retention checks.";
+    retention_recoverable_ms: u64 = "retention.recoverable_ms", Kind::Time { min_ms: 0, max_ms: 365 * DAY }, "1h", None,
+        "An administrator can restore a deleted topic, or the records that an operator trimmed, for this long. They go \
+         earlier when the disk, the memory or a quota is short. 0 = erase at once.";
+    retention_trust_clock: bool = "retention.trust_clock", Kind::Switch, "false", None,
+        "Let data expire at once after a long stop. By default, a start far ahead of the stored time waits for an \
+         hour, in case the clock is wrong.";
     inventory_check_ms: u64 = "inventory.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
         "Interval between checks that no needed file or object is missing. In a bucket, for each 1000 objects.";
     producer_expiry_ms: u64 = "producer.expiry_ms", Kind::Time { min_ms: SECOND, max_ms: 365 * DAY }, "1d", None,

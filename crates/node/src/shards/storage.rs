@@ -37,6 +37,7 @@ use secrets::outer_keys::{KeySource, OuterKeys};
 use secrets::{key_ring, random};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use storage::disk::deferred::DeferredDisk;
 use storage::disk::real::{DirLock, RealDisk};
 use storage::disk::{DirName, list};
@@ -76,6 +77,10 @@ pub struct StorageSettings {
     pub lease_bytes_max: u64,
     pub slot_bytes: Option<u64>,
     pub retention_check_ms: u64,
+    pub recoverable_ms: u64,
+    pub trusts_clock_at_start: bool,
+    /// See [`ShardConfig::is_disk_short`].
+    pub is_disk_short: Arc<AtomicBool>,
     pub producer_expiry_ms: u64,
     pub transactional_id_expiry_ms: u64,
     /// Total for all shards.
@@ -340,6 +345,11 @@ impl Storage {
         }
     }
 
+    /// The flag that tells all shards of a nearly full disk.
+    pub fn is_disk_short(&self) -> Arc<AtomicBool> {
+        self.settings.is_disk_short.clone()
+    }
+
     /// Each shard's settings, with its part of the budgets on a node that holds all shards.
     pub fn shard_configs(&self) -> Vec<ShardConfig> {
         let count_max = if self.bucket().is_some() { cluster::layout::SHARDS_MAX } else { self.shard_count };
@@ -364,6 +374,10 @@ impl Storage {
             queue_cache_bytes_max: part.queue_cache_bytes_max,
             scratch_bytes_max: part.scratch_bytes_max,
             retention_check_ms: self.settings.retention_check_ms,
+            recoverable_ms: self.settings.recoverable_ms,
+            is_disk_short: self.is_disk_short(),
+            stores_time: true,
+            trusts_clock_at_start: self.settings.trusts_clock_at_start,
             producer_expiry_ms: self.settings.producer_expiry_ms,
             transactional_id_expiry_ms: self.settings.transactional_id_expiry_ms,
             // The cluster's id is random. Versions without transactions issued ids under the prefix 0.

@@ -12,11 +12,15 @@ use kernel::api::command::{self, Isolation, Locate, LocateBy};
 use kernel::auth::Action;
 use kernel::catalog::{Placement, Topic};
 use kernel::{Command, Reply};
-use model::Offset;
+use model::format::Format;
+use model::{Offset, TopicId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+
+/// A caller's "now" may lie this far ahead of the broker's.
+const CLOCK_SKEW_MS: u64 = 5 * 60_000;
 
 /// The point from which a position counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -30,11 +34,11 @@ pub enum Anchor {
     Current,
     /// The offset `value`.
     Offset,
-    /// The first record at or after `value` milliseconds since 1970, else the end.
+    /// The first record at or after `value` milliseconds since 1970, else the end. A time in the future is refused.
     Time,
 }
 
-/// A position in each chosen partition. A position outside a partition becomes the partition's start or end.
+/// A position in each chosen partition. One before the start becomes the start, and one behind the end is refused.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Position {
@@ -52,6 +56,8 @@ pub struct Trim {
     pub before: Position,
     /// The partitions to trim. An absent or empty list means all partitions.
     pub partitions: Option<Vec<u32>>,
+    /// Offsets by partition that replace `before`, such as those of a dry run that a person has confirmed.
+    pub offsets: Option<BTreeMap<u32, i64>>,
     /// Returns the plan and changes nothing.
     pub dry_run: Option<bool>,
 }
@@ -86,8 +92,18 @@ pub struct Move {
     pub from_offset: Option<u64>,
     /// The new offset.
     pub to_offset: u64,
+    /// The records that the move deletes or skips.
+    #[serde(default)]
+    pub records: u64,
     /// The requested position lay outside the partition.
     pub clamped: bool,
+}
+
+impl Moves {
+    /// The records that all moves delete or skip.
+    pub fn records(&self) -> u64 {
+        self.moves.iter().map(|step| step.records).sum()
+    }
 }
 
 impl Admin {
@@ -96,11 +112,17 @@ impl Admin {
         let topic = topics::find(&scope, name)?;
         let mut moves = Vec::new();
         let mut commands = Vec::new();
+        let is_recoverable = scope.catalog().format().allows(Format::V5);
+        let id = TopicId::from_random(self.host.random_bytes());
         for partition in chosen(&topic, trim.partitions.unwrap_or_default()) {
             let placement = topics::placement(&topic, partition)?;
-            let planned = plan(&scope, &topic, partition, &trim.before, |bounds| Some(bounds.start)).await?;
+            let before = trim.offsets.as_ref().and_then(|offsets| offsets.get(&partition));
+            let before =
+                before.map_or(trim.before.clone(), |offset| Position { anchor: Anchor::Offset, value: Some(*offset) });
+            let planned = plan(&scope, &topic, partition, &before, |bounds| Some(bounds.start)).await?;
             let trim = command::Trim { partition: placement.partition, before: Some(Offset(planned.to_offset)) };
-            commands.push((placement.shard, Command::Trim(trim)));
+            let command = if is_recoverable { Command::TrimRecoverably { trim, id } } else { Command::Trim(trim) };
+            commands.push((placement.shard, command));
             moves.push(planned);
         }
         if trim.dry_run != Some(true) {
@@ -201,7 +223,22 @@ async fn plan(
     };
     let to_offset = base.saturating_add_signed(distance).clamp(bounds.start, bounds.end);
     let clamped = base.checked_add_signed(distance) != Some(to_offset);
-    Ok(Move { topic: topic.name.to_string(), partition, from_offset, to_offset, clamped })
+    // A time that is read as an offset, or a mistyped year, must not stand for "everything".
+    if to_offset == bounds.end && from_offset.unwrap_or(bounds.start) < bounds.end {
+        let place = format!("{}-{partition}, which ends at offset {}", topic.name, bounds.end);
+        let wanted = base.saturating_add_signed(distance);
+        if wanted > bounds.end {
+            return Err(AdminError::invalid(format!(
+                "the position {wanted} lies behind {place}. A time looks like 2026-11-25 or 7d, and the end is `latest`"
+            )));
+        }
+        if position.anchor == Anchor::Time && value > (scope.host.now().wall_ms + CLOCK_SKEW_MS) as i64 {
+            return Err(AdminError::invalid(format!("the position is a time in the future, behind {place}")));
+        }
+    }
+    let passed = from_offset.map_or(to_offset, |from| from.max(bounds.start))..to_offset;
+    let records = scope.catalog().gaps_at(topic, partition).count_in(passed);
+    Ok(Move { topic: topic.name.to_string(), partition, from_offset, to_offset, records, clamped })
 }
 
 /// Returns the first offset at or after a time, or `None` if all records are older.

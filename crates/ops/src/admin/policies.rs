@@ -9,10 +9,12 @@
 //! ```
 //! A start that finds the mark finishes the work.
 
+use super::dialect::QueueDialect;
 use super::host::{Host, Lock};
 use super::listing::{Key, Row, Selector};
 use super::topics::alter_command;
 use super::{Admin, AdminError, Fields, Page, Query, Result, Right, Saved, Scope, registry};
+use crate::text::units;
 use kernel::api::error::AlterError;
 use kernel::api::queue::Alter;
 use kernel::auth::entries::Settings;
@@ -81,6 +83,26 @@ pub struct NewPolicy {
     pub definition: Fields,
 }
 
+impl NewPolicy {
+    /// Reads the texts with a unit, such as `7d`.
+    #[must_use]
+    pub fn with_units(self) -> NewPolicy {
+        NewPolicy { definition: units::resolved(self.definition), ..self }
+    }
+
+    fn named(self, namespace: &str, kind: PolicyKind, name: &str) -> Policy {
+        Policy {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            kind,
+            pattern: self.pattern,
+            apply_to: self.apply_to.unwrap_or_else(|| "all".to_owned()),
+            priority: self.priority.unwrap_or(0),
+            definition: self.definition,
+        }
+    }
+}
+
 impl Row for Policy {
     const PLURAL: &'static str = "policies";
 }
@@ -106,15 +128,7 @@ impl Admin {
         if new.definition.contains_key("overload-wait-ms") {
             self.require_format(model::format::Format::V4, "a wait under overload")?;
         }
-        let value = dialect.encode_policy(&Policy {
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            kind,
-            pattern: new.pattern,
-            apply_to: new.apply_to.unwrap_or_else(|| "all".to_owned()),
-            priority: new.priority.unwrap_or(0),
-            definition: new.definition,
-        })?;
+        let value = dialect.encode_policy(&new.named(namespace, kind, name))?;
         let key = dialect.policy_key(kind, name);
         let prefixes = [PolicyKind::Regular, PolicyKind::Operator].map(|kind| dialect.policy_key(kind, ""));
         self.change_policies(namespace, |settings| insert_bounded(settings, &prefixes, &key, &value)).await
@@ -125,6 +139,26 @@ impl Admin {
         let edit =
             |settings: &mut Settings| settings.remove(&*key).ok_or_else(|| AdminError::not_found("policy", name));
         self.change_policies(namespace, edit).await.map(drop)
+    }
+
+    /// The dialect as it would be after a policy is set, or without `new` deleted.
+    pub(super) fn dialect_with_policy(
+        &self,
+        namespace: &str,
+        kind: PolicyKind,
+        name: &str,
+        new: Option<NewPolicy>,
+    ) -> Result<Arc<dyn QueueDialect>> {
+        let scope = self.enter_as_policymaker(namespace, kind)?;
+        let key = scope.dialect().policy_key(kind, name);
+        let mut row = (*scope.namespace).clone();
+        match new {
+            Some(new) => row
+                .settings
+                .insert(key.into(), scope.dialect().encode_policy(&new.named(namespace, kind, name))?.into()),
+            None => row.settings.remove(&*key),
+        };
+        Ok(self.host.queue_dialect(&Arc::new(row)))
     }
 
     fn enter_as_policymaker(&self, namespace: &str, kind: PolicyKind) -> Result<Scope> {

@@ -7,6 +7,7 @@ use super::dialect::SettingChanges;
 use super::listing::{Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, scope};
 use crate::history::Kind;
+use crate::text::units;
 use kernel::api::check::Check;
 use kernel::api::command::{Ack, AlterTopic, DeclareTopic, Describe, TopicSettings};
 use kernel::api::reply::Described;
@@ -148,7 +149,7 @@ impl PartitionShape {
 pub struct TopicChange {
     /// The number of partitions. A topic can only grow.
     pub partition_count: Option<u32>,
-    /// Settings under Kafka's names, such as `retention.ms`. Null restores a setting's default.
+    /// Settings under Kafka's names, such as `retention.ms`, which also takes `7d`. Null restores the default.
     pub settings: Option<SettingChanges>,
     /// New segments index keys and message ids, which makes a search for them fast.
     pub indexed: Option<bool>,
@@ -249,12 +250,7 @@ impl Admin {
     pub async fn alter_topic(&self, namespace: &str, name: &str, change: TopicChange) -> Result<()> {
         let scope = self.enter_audited(namespace)?;
         let topic = find(&scope, name)?;
-        let count = change.partition_count.unwrap_or(topic.partitions.len() as u32);
-        let settings = match change.settings.filter(|changes| !changes.is_empty()) {
-            Some(changes) => settings_after(&scope, Some(&topic.settings), changes, count).await?,
-            None => topic.settings.clone(),
-        };
-        let settings = TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings };
+        let settings = changed_settings(&scope, &topic, &change).await?;
         match scope.ask(alter_command(&topic, settings, change.partition_count)).await? {
             Reply::Altered(altered) => Ok(altered.map(drop)?),
             _ => Err(AdminError::wrong_reply()),
@@ -270,6 +266,15 @@ impl Admin {
     }
 }
 
+pub(super) async fn changed_settings(scope: &Scope, topic: &Topic, change: &TopicChange) -> Result<TopicSettings> {
+    let count = change.partition_count.unwrap_or(topic.partitions.len() as u32);
+    let settings = match change.settings.clone().filter(|changes| !changes.is_empty()) {
+        Some(changes) => settings_after(scope, Some(&topic.settings), changes, count).await?,
+        None => topic.settings.clone(),
+    };
+    Ok(TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings })
+}
+
 /// The dialect reads the broker-wide defaults, which apply to the topics of every user.
 async fn settings_after(
     scope: &Scope,
@@ -277,6 +282,11 @@ async fn settings_after(
     mut changes: SettingChanges,
     partition_count: u32,
 ) -> Result<TopicSettings> {
+    for (name, value) in &mut changes {
+        if let Some(number) = value.as_deref().and_then(|text| units::read(name, text)) {
+            *value = Some(number.to_string());
+        }
+    }
     let mut own: Vec<(Arc<str>, Arc<str>)> = Vec::new();
     for &name in scope.host.group_dialects().into_iter().flat_map(|dialect| dialect.partition_settings()) {
         // The log dialect removes a setting of any name.

@@ -4,6 +4,7 @@
 use super::operation::{Content, Login, Operation};
 use super::schemas::Schemas;
 use super::shapes::Problem;
+use crate::admin::loss::Loss;
 use schemars::SchemaGenerator;
 use serde_json::{Value, json};
 
@@ -64,6 +65,10 @@ fn describe(operation: &Operation, requests: &mut Schemas, answers: &mut Schemas
     responses["default"] = json!({ "description": "The request failed.", "content": problem });
     if matches!(operation.answer, Content::Text) {
         responses["default"]["content"]["text/plain"] = json!({ "schema": text() });
+    }
+    if operation.has_loss {
+        let description = "Nothing has changed: `preview` or the header `Polylog-Ask` has asked for the loss first.";
+        responses["428"] = json!({ "description": description, "content": media(Content::of::<Loss>(), answers) });
     }
     let mut described = json!({
         "operationId": operation.id,

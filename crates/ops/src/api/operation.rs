@@ -6,6 +6,11 @@
 use crate::admin::Right;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
+/// With this header, an operation that would delete or skip messages answers 428 with their number instead.
+pub const ASK_HEADER: &str = "polylog-ask";
+pub static PREVIEW: Parameter =
+    Parameter::of::<bool>("preview", "Changes nothing, and answers 428 with the messages that would go.");
+
 /// Returns a schema, or a reference to a definition that the function has added to the generator.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
@@ -23,6 +28,8 @@ pub struct Operation {
     pub parameters: &'static [&'static [Parameter]],
     pub request: Content,
     pub answer: Content,
+    /// The operation can delete or skip messages. It takes [`PREVIEW`] and [`ASK_HEADER`].
+    pub has_loss: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +59,7 @@ pub enum Content {
 
 impl Operation {
     pub fn query_parameters(&self) -> impl Iterator<Item = &'static Parameter> + use<> {
-        self.parameters.iter().copied().flatten()
+        self.parameters.iter().copied().flatten().chain(self.has_loss.then_some(&PREVIEW))
     }
 }
 

@@ -404,6 +404,8 @@ impl Scrape {
                 "1 while a full disk's reserve is in use and publishes are rejected",
                 |f| u64::from(f.reserve_in_use),
             ),
+            ("recoverable_topics", Measure::Count, "Deleted topics that can be restored", |f| f.recoverable_topics),
+            ("expiry_held", Measure::Count, "1 while the clock is not trusted", |f| f.expiry_held.into()),
             ("written_topics", Measure::Count, "Topics that acknowledge before the sync", |f| f.written_topics),
             ("unsynced", Measure::Bytes, "Size of the acknowledged batches that no sync covers yet", |f| {
                 f.unsynced_bytes

@@ -9,6 +9,7 @@ pub mod nearest;
 pub mod query;
 pub mod shell;
 pub mod sql;
+pub mod units;
 
 /// `1 partition`, `3 partitions`.
 pub fn counted(number: u64, one: &str) -> String {

@@ -225,6 +225,9 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
         lease_bytes_max,
         slot_bytes: settings.wal_slot_bytes,
         retention_check_ms: settings.retention_check_ms,
+        recoverable_ms: settings.retention_recoverable_ms,
+        trusts_clock_at_start: settings.retention_trust_clock,
+        is_disk_short: Arc::default(),
         producer_expiry_ms: settings.producer_expiry_ms,
         transactional_id_expiry_ms: settings.transactional_id_expiry_ms,
         producers_max: producers_max as u32,
@@ -281,7 +284,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
     if storage.has_local_log() {
         let dir = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
         info.location = dir.to_string_lossy().into();
-        volume::start(runtime, dir, info.volume.clone());
+        volume::start(runtime, dir, info.volume.clone(), storage.is_disk_short());
     }
     info
 }
@@ -303,7 +306,6 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
     if let Some(issuer) = &node.logins.issuer {
         node.runtime.spawn(jwks::refresh(issuer.keys.clone()));
     }
-    node.runtime.spawn(node.clock.log_jumps());
     node.runtime.spawn(logging::renew_limit());
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });

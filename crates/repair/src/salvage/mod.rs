@@ -617,7 +617,7 @@ impl ShardSalvage {
     fn live_runs<'a>(&'a self, index: &'a SegmentIndex) -> impl Iterator<Item = &'a Run> {
         index.runs.iter().filter(|run| {
             let is_replaced = |row: &Compacted| row.replaces(index.number, run.first_offset);
-            self.state.partitions.get(run.partition).is_some_and(|partition| run.last_offset >= partition.start)
+            self.state.partitions.get(run.partition).is_some_and(|partition| run.last_offset >= partition.needed_from())
                 && !self.compacted.get(&run.partition).is_some_and(is_replaced)
         })
     }
@@ -677,7 +677,7 @@ impl ShardSalvage {
                 Some(row) if row.replaces(name.number, run.first_offset) => continue,
                 // Compaction removed the records before this run.
                 Some(row) if run.first_offset < row.replaced => {
-                    covered.known(run.partition, partition.start, run.first_offset);
+                    covered.known(run.partition, partition.needed_from(), run.first_offset);
                 }
                 _ => {}
             }
@@ -685,7 +685,7 @@ impl ShardSalvage {
             for (number, block, expected) in batches::blocks(&index, run) {
                 let (first, end) =
                     shift.map_or((expected.first, expected.end), |shift| shift.part(expected.first, expected.end));
-                if end <= partition.start {
+                if end <= partition.needed_from() {
                     continue;
                 }
                 let file = block.file(name);
@@ -714,7 +714,7 @@ impl ShardSalvage {
                     covered.known(run.partition, first, end);
                 }
                 for kept in walk.kept.iter().filter_map(|kept| kept.seen(shift)) {
-                    if kept.end > partition.start && covered.take(run.partition, kept.base, kept.end) {
+                    if kept.end > partition.needed_from() && covered.take(run.partition, kept.base, kept.end) {
                         batches.push((run.partition, kept));
                     }
                 }
@@ -729,7 +729,7 @@ impl ShardSalvage {
     fn read_rest(&mut self, covered: &mut OffsetCoverage, report: &mut SalvageReport) -> Batches {
         let mut batches = Vec::new();
         for ((id, _), kept) in std::mem::take(&mut self.from_log) {
-            let wanted = self.state.partitions.get(id).is_some_and(|partition| kept.end > partition.start);
+            let wanted = self.state.partitions.get(id).is_some_and(|partition| kept.end > partition.needed_from());
             if wanted && covered.take(id, kept.base, kept.end) {
                 batches.push((id, kept));
             }
@@ -739,7 +739,7 @@ impl ShardSalvage {
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(PartitionId(0)).collect();
         for id in ids {
             let Some(partition) = self.state.partitions.get_mut(id) else { continue };
-            let (first, end) = covered.bounds(id).unwrap_or((partition.start, partition.start));
+            let (first, end) = covered.bounds(id).unwrap_or((partition.needed_from(), partition.needed_from()));
             if partition.next == Offset(0) {
                 // The partition was recreated, so its original start is unknown.
                 partition.start = partition.start.max(first);
@@ -748,7 +748,7 @@ impl ShardSalvage {
             let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.values());
             let examined = ledgers.map(|hosted| Offset(hosted.ledger.summary().frontier));
             partition.next = examined.fold(partition.next.max(end).max(partition.start), Offset::max);
-            let mut from = end.max(partition.start);
+            let mut from = end.max(partition.needed_from());
             while from < partition.next {
                 let count = (partition.next.0 - from.0).min(i32::MAX as u64);
                 let end = from.plus(count);
@@ -812,7 +812,7 @@ impl ShardSalvage {
     fn list_lost(&self, covered: &OffsetCoverage, report: &mut SalvageReport) {
         for id in self.state.partitions.ids_from(PartitionId(0)) {
             let Some(partition) = self.state.partitions.get(id) else { continue };
-            for (from, to) in covered.missing(id, partition.start, partition.next) {
+            for (from, to) in covered.missing(id, partition.needed_from(), partition.next) {
                 let name = partition_name(Some(&self.state), id);
                 report.lost.push(LostRange { shard: self.shard, partition: id, name, from, to });
             }

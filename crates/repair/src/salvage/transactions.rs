@@ -104,7 +104,7 @@ impl ShardSalvage {
             for aborted in partition.transactions.iter().flat_map(|lists| lists.aborted()) {
                 let id = partition.id;
                 let at = aborted.marker;
-                let is_lost = at >= partition.start && !covered.missing(id, at, at.plus(1)).is_empty();
+                let is_lost = at >= partition.needed_from() && !covered.missing(id, at, at.plus(1)).is_empty();
                 if is_lost && covered.take(id, at, at.plus(1)) {
                     let producer = ProducerIdAndEpoch { id: aborted.producer, epoch: ProducerEpoch(0) };
                     markers.push((id, abort_at(partition, producer, at).1));

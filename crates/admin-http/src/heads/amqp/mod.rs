@@ -33,7 +33,8 @@ const ENDPOINTS: &[Endpoint] = endpoints! { |call|
         definitions::export(call.admin()?, call.any_namespace()).await.map(Document);
     /// Imports definitions in RabbitMQ's format.
     import_definitions: POST "/v1/definitions", Administer, [ANY_NAMESPACE] (document: Document) -> Imported =
-        definitions::import(call.admin()?, call.any_namespace(), &document.0).await;
+        definitions::import(call.admin()?, call.any_namespace(), &document.0).await,
+        loss = definitions::loss(call.admin()?, call.any_namespace(), &call.body()?).await;
 };
 
 fn queues() -> Dialect {

@@ -67,7 +67,8 @@ const ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Describes an MQTT session.
     mqtt_session: GET "/v1/mqtt/sessions/{client_id}", Manage, [NAMESPACE] -> MqttSession = sessions::get(call).await;
     /// Ends an MQTT session with its subscriptions and messages, and disconnects its client.
-    end_mqtt_session: DELETE "/v1/mqtt/sessions/{client_id}", Manage, [NAMESPACE] = sessions::end(call).await;
+    end_mqtt_session: DELETE "/v1/mqtt/sessions/{client_id}", Manage, [NAMESPACE] = sessions::end(call).await,
+        loss = sessions::loss(call).await;
     /// Lists the subscriptions of MQTT sessions.
     mqtt_subscriptions: GET "/v1/mqtt/subscriptions", Manage, [NAMESPACE, PAGE, SUBSCRIPTIONS]
         -> Rows<MqttSubscription> = sessions::subscriptions(call).await;
@@ -78,5 +79,6 @@ const ENDPOINTS: &[Endpoint] = endpoints! { |call|
         retained::list(call).await;
     /// Deletes the retained MQTT messages that match a filter, as far as the user may write their topics.
     delete_mqtt_retained: DELETE "/v1/mqtt/retained", Manage, [NAMESPACE, FILTER] -> MqttRetainedDeleted =
-        retained::delete(call).await;
+        retained::delete(call).await,
+        loss = retained::loss(call).await;
 };

@@ -3,9 +3,10 @@
 
 use super::lists::{Rows, ask, page};
 use crate::v1::call::Call;
-use head_mqtt::inspect::{Deleted, Inquiry, Position, Removal, Retained};
+use head_mqtt::inspect::{Deleted, Inquiry, Position, Removal, Retained, RowPage};
 use head_mqtt::topic;
 use ops::admin::listing::Row;
+use ops::admin::loss::Loss;
 use ops::admin::messages::Payload;
 use ops::admin::{AdminError, Result};
 use ops::api::operation::Parameter;
@@ -74,6 +75,20 @@ pub async fn delete(call: &Call<'_>) -> Result<MqttRetainedDeleted> {
         next = page.next;
     }
     Ok(result)
+}
+
+/// Counts the matching messages that the caller may read.
+pub async fn loss(call: &Call<'_>) -> Result<Loss> {
+    let scope = call.admin()?.enter(call.namespace())?;
+    let mut loss = Loss::default();
+    let mut next = Some(Position::new());
+    while let Some(from) = next {
+        let page: RowPage<Retained> =
+            ask(&scope, Inquiry::Retained { filter: filter(call)?.map(str::to_owned), from }).await?;
+        loss += Loss::deleting(page.rows.len() as u64);
+        next = page.next;
+    }
+    Ok(loss)
 }
 
 fn filter<'a>(call: &'a Call<'_>) -> Result<Option<&'a str>> {

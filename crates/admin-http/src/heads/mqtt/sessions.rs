@@ -13,6 +13,7 @@ use kernel::api::queue::QueueError;
 use kernel::telemetry::drops::Drops;
 use kernel::{Command, Reply};
 use ops::admin::listing::Row;
+use ops::admin::loss::Loss;
 use ops::admin::{Admin, AdminError, Result, Right, Scope};
 use ops::api::operation::Parameter;
 use schemars::JsonSchema;
@@ -248,4 +249,9 @@ fn backlog(queue: &QueueStats) -> MqttBacklog {
         bytes: queue.depth.bytes,
         dropped: drops.map(|(reason, count)| (reason.as_str(), count)).collect(),
     }
+}
+
+/// The messages that the end of a session would delete.
+pub async fn loss(call: &Call<'_>) -> Result<Loss> {
+    get(call).await.map(|session| Loss::deleting(session.messages.queued + session.messages.inflight))
 }

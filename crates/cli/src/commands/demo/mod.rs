@@ -62,6 +62,8 @@ pub struct Demo {
 impl Demo {
     pub fn run(&self) -> Result<(), CommandError> {
         let (api, _) = self.flags.connect()?;
+        // The shop settles and removes only its own invented messages.
+        crate::terminal::prompt::set_confirmed();
         if self.remove {
             return remove(&api);
         }

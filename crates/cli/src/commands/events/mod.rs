@@ -13,14 +13,12 @@ use super::dead_letters::Orders;
 use super::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::{CommandError, NOT_FOUND};
-use crate::terminal::output::{age, plain};
-use crate::terminal::prompt::confirm;
+use crate::terminal::output::age;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use ops::admin::dead_letters::shapes::NewJob;
 use ops::admin::events::Kind;
 use ops::admin::events::shapes::DeliveryState;
-use ops::text::counted;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
 
@@ -126,12 +124,9 @@ impl SetOwner {
 impl Delete {
     fn run(&self, kind: Kind) -> Result<(), CommandError> {
         if !self.yes {
-            let found = self.it.call(kind, "GET", "", None)?;
-            let count = |field: &str, noun: &str| counted(found[field].as_u64().unwrap_or(0), noun);
-            let waiting = count("backlog", "waiting event");
-            let dead = count("dead_letters", "dead letter");
-            let loss = if kind == Kind::Webhook { format!("{waiting} and {dead}") } else { dead };
-            confirm(&format!("Delete the {kind} {} with {loss}?", plain(&self.it.name)))?;
+            self.it.call(kind, "GET", "", None)?;
+            let path = |name: &String| self.it.place.path(&kind.to_string(), name, "");
+            self.it.place.api.confirm_each(&format!("Delete the {kind}"), std::slice::from_ref(&self.it.name), path)?;
         }
         self.it.call(kind, "DELETE", "", None).and_then(|_| self.it.say("deleted"))
     }

@@ -4,7 +4,6 @@
 //! JSON: each command prints the answer of `/v1`. A change without an answer prints `{"done": [name]}`.
 
 mod create;
-mod kept;
 mod moves;
 mod orphans;
 
@@ -54,9 +53,6 @@ pub enum LinkCommand {
     /// Export and republish the records that only a former home has
     #[command(subcommand)]
     Orphans(orphans::OrphansCommand),
-    /// Bring back the topics that a mirror has set aside
-    #[command(subcommand)]
-    Kept(kept::KeptCommand),
     /// Delete a link; all records stay
     Delete(Delete),
 }
@@ -104,7 +100,6 @@ impl LinkCommand {
             LinkCommand::Switch(switch) => switch.run(),
             LinkCommand::Promote(promote) => promote.run(),
             LinkCommand::Orphans(command) => command.run(),
-            LinkCommand::Kept(command) => command.run(),
             LinkCommand::Delete(delete) => delete.run(),
         }
     }
@@ -224,16 +219,15 @@ fn show(place: &InNamespace, link: &Link) -> Result<(), CommandError> {
 }
 
 fn show_site(place: &InNamespace, site: &Site) -> Result<(), CommandError> {
-    let hint =
-        |count: u64, verb: &str| if count == 0 { String::new() } else { format!("{count} (polylog link {verb} list)") };
+    let hint = |count: u64, verb: &str| if count == 0 { String::new() } else { format!("{count} (polylog {verb})") };
     let lines = [
         ("namespace", site.namespace.clone()),
         ("role", word(&site.role)),
         ("term", site.term.to_string()),
         ("this site", site.site_id.clone()),
         ("home site", site.home_site_id.clone().unwrap_or_default()),
-        ("orphans", hint(site.orphan_records, "orphans")),
-        ("kept topics", hint(site.kept_topics.len() as u64, "kept")),
+        ("orphans", hint(site.orphan_records, "link orphans list")),
+        ("kept topics", hint(site.kept_topics.len() as u64, "topic restore")),
     ];
     Output::new(place.api.json).document_or_texts(site, std::iter::once(details(lines)))
 }

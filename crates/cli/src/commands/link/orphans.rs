@@ -7,7 +7,7 @@ use crate::commands::flags::InNamespace;
 use crate::outcome::CommandError;
 use crate::remote::api::{Shown, parse};
 use crate::terminal::output::{Column, Output, plain};
-use crate::terminal::prompt::confirm;
+use crate::terminal::prompt::{confirm, set_confirmed};
 use clap::{Args, Subcommand};
 use ops::admin::links::{OrphanRecord, OrphanRecords, OrphanSet, OrphansPublished};
 use ops::text::counted;
@@ -89,6 +89,8 @@ impl OrphansCommand {
                     let sets = chosen.sets()?;
                     chosen.read(&sets, |records| publisher.publish(records))?;
                     if publisher.failed == 0 {
+                        // The home site has every record now, so the release loses nothing.
+                        set_confirmed();
                         chosen.release(&sets)?;
                     }
                 }

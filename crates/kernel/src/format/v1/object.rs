@@ -296,7 +296,8 @@ pub(crate) fn encode_partition(partition: &Partition, with_producers: bool) -> V
     if !planted(Bug::LedgersLeftOutOfCheckpoint) {
         put_groups(&mut out, partition);
     }
-    if let Some(lists) = partition.transactions.as_ref().and_then(|lists| transactions::encode(lists, partition.start))
+    if let Some(lists) =
+        partition.transactions.as_ref().and_then(|lists| transactions::encode(lists, partition.needed_from()))
     {
         if out.len() == bytes_without_groups {
             varint::write_u64(&mut out, 0);
@@ -308,8 +309,10 @@ pub(crate) fn encode_partition(partition: &Partition, with_producers: bool) -> V
 
 /// The pages of a partition that hold an aborted transaction whose marker is at or after `from`.
 pub(crate) fn aborted_pages(partition: &Partition, from: Offset) -> impl Iterator<Item = (ObjectKey, Vec<u8>)> {
-    let pages =
-        partition.transactions.iter().flat_map(move |all| transactions::encode_pages(all, partition.start, from));
+    let pages = partition
+        .transactions
+        .iter()
+        .flat_map(move |all| transactions::encode_pages(all, partition.needed_from(), from));
     pages.map(|(number, page)| {
         let key = [partition.id.0.to_be_bytes(), number.to_be_bytes()].concat();
         (ObjectKey { kind: ABORTED, key }, page)

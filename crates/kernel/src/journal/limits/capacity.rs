@@ -28,6 +28,7 @@ use crate::limits::capacity::{Bound, Capacity, Left, Owned};
 use crate::limits::footprint::{Footprint, Tally};
 use crate::log::partition::Partition;
 use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
+use crate::tables::kept::KEPT_OFFSETS;
 use model::{NamespaceId, PartitionId};
 use std::fmt::Display;
 use std::sync::Arc;
@@ -68,6 +69,22 @@ impl Journal {
         let bytes_max = self.config.declared.bytes_max / 16 * 15;
         let left = Left::ALL.within(self.node_bound(bytes_max), owned(&account, self.all_tallies()), Full::Memory);
         self.within_quotas(left, &account).check(&ctx.principal, object, more.bytes)
+    }
+
+    /// True if an account's recoverable topics no longer fit beside the live objects under a quota.
+    pub(crate) fn is_recoverable_over_quota(&self, account: &Account) -> bool {
+        self.quotas(account, Measure::DeclaredBytes).any(|(party, max, used)| {
+            let owner = account.user.as_ref().filter(|_| party == Party::User);
+            used.bytes + self.state.topics.recoverable.tally.of(account.namespace, owner).bytes > max
+        })
+    }
+
+    /// True if this shard's recoverable topics take more than half of its part of the node's unused budget.
+    pub(crate) fn is_recoverable_over_budget(&self) -> bool {
+        let offset_bytes = self.state.store(KEPT_OFFSETS).map_or(0, StateStore::held_bytes);
+        let unused_bytes = self.config.declared.bytes_max.saturating_sub(self.node_bound(0).used_bytes);
+        self.state.topics.recoverable.tally.bytes() + offset_bytes
+            > unused_bytes / 2 / u64::from(self.config.shard_count)
     }
 
     /// Narrows `left` to the quotas of declared bytes.

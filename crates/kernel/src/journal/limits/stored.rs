@@ -15,6 +15,7 @@ use crate::journal::Journal;
 use crate::state::stored::{Stored, Sum};
 use model::{NamespaceId, PartitionId, ShardId};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 const STEPS: u64 = 64;
 
@@ -36,6 +37,19 @@ impl Journal {
             .is_some_and(|sum| self.stored_bytes(namespace) > Some(sum.max.saturating_mul(2)))
     }
 
+    /// True if the disk or the namespace's quota is nearly used up, so that no deleted record may take space.
+    pub(crate) fn is_space_short(&self, namespace: NamespaceId) -> bool {
+        let is_near = |sum: &Sum| self.stored_bytes(namespace) >= Some(sum.max / 8 * 7);
+        self.is_storage_full()
+            || self.config.is_disk_short.load(Ordering::Relaxed)
+            || self.stored.sums.get(&namespace).is_some_and(is_near)
+    }
+
+    /// True once after a sum has moved.
+    pub(crate) fn take_stored_change(&mut self) -> bool {
+        std::mem::take(&mut self.stored.has_changed)
+    }
+
     /// The bytes of a namespace on all shards. `None` if the namespace has no quota.
     pub(crate) fn stored_bytes(&self, namespace: NamespaceId) -> Option<u64> {
         let elsewhere = self.stored.elsewhere.get(&namespace).into_iter().flat_map(BTreeMap::values);
@@ -48,6 +62,7 @@ impl Journal {
     }
 
     pub(crate) fn track_stored_elsewhere(&mut self, shard: ShardId, sums: &[(NamespaceId, u64)]) {
+        self.stored.has_changed = true;
         for (namespace, bytes) in sums {
             self.stored.elsewhere.entry(*namespace).or_default().insert(shard, *bytes);
         }
@@ -64,7 +79,7 @@ impl Journal {
                 self.stored.sums.insert(namespace.id, Sum { max, ..before.remove(&namespace.id).unwrap_or_default() });
             }
         }
-        let Stored { sums, partitions, elsewhere } = &mut self.stored;
+        let Stored { sums, partitions, elsewhere, .. } = &mut self.stored;
         elsewhere.retain(|namespace, _| !before.contains_key(namespace));
         if !before.is_empty() {
             partitions.retain(|_, (namespace, _)| sums.contains_key(namespace));
@@ -106,6 +121,7 @@ impl Journal {
         if sums.is_empty() {
             return;
         }
+        self.stored.has_changed = true;
         for (namespace, bytes) in &sums {
             self.stored.sums.entry(*namespace).and_modify(|sum| sum.reported_bytes = *bytes);
         }

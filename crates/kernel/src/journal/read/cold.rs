@@ -610,14 +610,17 @@ impl Journal {
 
     fn fetched(&mut self, now: Now, fetch: Fetch, checked: VerifiedBlocks) {
         let id = fetch.range.partition;
-        let Some(found) = self.state.partitions.get(id) else {
+        let Some(found) = self.state.partitions.served(id) else {
             if let FetchPurpose::Search { .. } = fetch.ask {
                 return self.end_search(fetch.search(), Err(LocateError::NotFound));
             }
             let reply = Reply::Read(Err(ReadError::NotFound));
             return self.reply_after(self.state.placement_lsn, fetch.connection, fetch.request_id, reply);
         };
-        let start = found.visible_start;
+        let start = match &fetch.ask {
+            FetchPurpose::Read(read) => read::start_of(found, read.isolation),
+            _ => found.visible_start,
+        };
         let high = found.high;
         // A fully trimmed segment is deleted, so report the trim instead of the missing file.
         if checked.chunks.is_empty() && fetch.range.end <= start {

@@ -55,7 +55,7 @@ impl Journal {
     /// a run that starts below `replaced`.
     fn gaps(&self, partition: &Partition, replaced: Offset) -> Vec<((Offset, Offset), Option<i64>)> {
         let mut gaps = Vec::new();
-        let mut covered = partition.start;
+        let mut covered = partition.needed_from();
         for run_ref in &partition.runs {
             if covered < run_ref.first && replaced <= run_ref.first {
                 let block = self.segments.run(run_ref).and_then(|(index, run)| index.blocks_of(run).first().copied());

@@ -24,7 +24,7 @@ use model::{ConnectionId, Offset, RequestId};
 impl Journal {
     pub(crate) fn find(&mut self, ctx: &Ctx, request_id: RequestId, find: Find) {
         let is_denied = |partition: &Partition| !allowed(ctx, &partition.hosted, Action::Read);
-        if self.state.partitions.get(find.partition).is_some_and(is_denied) {
+        if self.state.partitions.served(find.partition).is_some_and(is_denied) {
             return self.reply_after(
                 self.state.placement_lsn,
                 ctx.connection,
@@ -39,7 +39,7 @@ impl Journal {
     pub(crate) fn enqueue_find(&mut self, connection: ConnectionId, request_id: RequestId, find: Find) {
         let bytes = size_of::<TermSearch>() + find.term.len();
         let requester = FindRequester { connection, request_id, partition: find.partition, bytes };
-        let error = match self.state.partitions.get(find.partition) {
+        let error = match self.state.partitions.served(find.partition) {
             None => FindError::NotFound,
             Some(_) if !self.finds.has_capacity_for(requester) => FindError::Overloaded,
             Some(partition) => {

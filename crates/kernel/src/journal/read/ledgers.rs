@@ -38,7 +38,7 @@ impl Journal {
         id: PartitionId,
         group: &str,
     ) -> Option<(&mut GroupLedger, LedgerSource<'_>)> {
-        let partition = self.state.partitions.get_mut(id)?;
+        let partition = self.state.partitions.get_mut(id).filter(|partition| !partition.hosted.is_deleted())?;
         self.state.changes.before_change(partition);
         let end = partition.stable().0;
         let high = partition.high.0;

@@ -12,12 +12,13 @@ use crate::auth::Action;
 use crate::format::v1::entry::Entry;
 use crate::journal::{Journal, Starved};
 use crate::log::{append, locate, producers, read, trim};
+use crate::tables::kept::KeptTrim;
 use crate::telemetry::drops::DropReason;
-use model::{Lsn, Now, RequestId};
+use model::{Lsn, Now, RequestId, TopicId};
 
 impl Journal {
     pub(crate) fn read(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, read: Read) {
-        let Some(partition) = self.state.partitions.get(read.partition) else {
+        let Some(partition) = self.state.partitions.served(read.partition) else {
             let reply = Reply::Read(Err(ReadError::NotFound));
             return self.reply_after(self.state.placement_lsn, ctx.connection, request_id, reply);
         };
@@ -40,7 +41,7 @@ impl Journal {
     }
 
     pub(crate) fn locate(&mut self, ctx: &Ctx, request_id: RequestId, locate: &Locate) {
-        let Some(partition) = self.state.partitions.get(locate.partition) else {
+        let Some(partition) = self.state.partitions.served(locate.partition) else {
             let reply = Reply::Located(Err(LocateError::NotFound));
             return self.reply_after(self.state.placement_lsn, ctx.connection, request_id, reply);
         };
@@ -73,8 +74,9 @@ impl Journal {
         self.reply_now(ctx.connection, request_id, Reply::Located(Ok(located)));
     }
 
-    pub(crate) fn trim(&mut self, ctx: &Ctx, request_id: RequestId, trim: &Trim) {
-        let Some(partition) = self.state.partitions.get(trim.partition) else {
+    /// With `kept_as`, the records stay recoverable under that id. Otherwise the trim is final.
+    pub(crate) fn trim(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, trim: &Trim, kept_as: Option<TopicId>) {
+        let Some(partition) = self.state.partitions.served(trim.partition) else {
             let reply = Reply::Trimmed(Err(TrimError::NotFound));
             return self.reply_after(self.state.placement_lsn, ctx.connection, request_id, reply);
         };
@@ -89,9 +91,12 @@ impl Journal {
         };
         let start = partition.start;
         let after = partition.last_lsn;
+        let kept_as = kept_as.filter(|_| self.keeps_deleted(partition.hosted.namespace));
         match decided {
             Err(error) => self.reply_now(ctx.connection, request_id, Reply::Trimmed(Err(error))),
             Ok(before) if before <= start => {
+                let erased = if kept_as.is_none() { self.erase_trimmed(trim.partition, before) } else { None };
+                let after = erased.unwrap_or(after);
                 self.reply_after(after, ctx.connection, request_id, Reply::Trimmed(Ok(Trimmed { start })));
             }
             Ok(before) => {
@@ -99,14 +104,22 @@ impl Journal {
                 ctx.audit(object, format_args!("deleted the offsets {} to {}", start.0, before.0 - 1));
                 let count = self.state.sites().offsets_between(trim.partition, start, before);
                 self.count_partition_drop(trim.partition, DropReason::Purged, count);
+                self.begin_group(0);
+                match kept_as {
+                    Some(id) => {
+                        self.keep_trim(trim.partition, KeptTrim { id, from: start, to: before, since_ms: now.wall_ms })
+                    }
+                    None => self.erase_trimmed(trim.partition, before),
+                };
                 let lsn = self.log(Entry::Trim { partition: trim.partition, before });
+                self.end_group();
                 self.reply_after(lsn, ctx.connection, request_id, Reply::Trimmed(Ok(Trimmed { start: before })));
             }
         }
     }
 
     pub(crate) fn describe(&mut self, ctx: &Ctx, request_id: RequestId, describe: Describe) {
-        let (described, after) = match self.state.partitions.get(describe.partition) {
+        let (described, after) = match self.state.partitions.served(describe.partition) {
             None => (Err(DescribeError::NotFound), self.state.placement_lsn),
             Some(partition) if !append::allowed(ctx, &partition.hosted, Action::Describe) => {
                 (Err(DescribeError::Denied), Lsn(0))

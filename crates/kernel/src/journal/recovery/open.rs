@@ -114,6 +114,7 @@ pub(crate) fn open(
         stored: Default::default(),
         declared_elsewhere: Default::default(),
         maintenance: Default::default(),
+        clock: Default::default(),
         effects: VecDeque::<Effect>::new(),
         failed: false,
         is_log_short: false,
@@ -134,6 +135,7 @@ pub(crate) fn open(
     let last = linked.chain(journal.state.topics.shard_last()).fold(journal.config.shard, ShardId::max);
     journal.config.shard_count = journal.config.shard_count.max(last.0 + 1);
     journal.close_records(now, closed);
+    journal.start_clock(now);
     journal.start_maintenance(now);
     Ok(journal)
 }
@@ -152,7 +154,7 @@ fn attach_runs(
         // Attach a segment's runs right after inserting it, while its index is still in the processor's cache.
         for (id, run) in runs {
             if let Some(partition) = state.partitions.get_mut(id)
-                && run.end > partition.start
+                && run.end > partition.needed_from()
                 && !compacted.get(&id).is_some_and(|row| row.replaces(run.segment, run.first))
             {
                 partition.run_bytes += segments.retain(&run);
@@ -239,6 +241,7 @@ fn settle_partitions(config: &ShardConfig, state: &mut State, segments: &mut Seg
             partition.start = partition.start.min(run.first);
         }
         (partition.visible_start, partition.high) = (partition.start, partition.next);
+        partition.stored_start = partition.needed_from();
         state.transactions.recovered(partition);
         state.spread_bytes -= partition.release(|run| segments.release(run));
     }

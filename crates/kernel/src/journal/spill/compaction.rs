@@ -138,7 +138,7 @@ impl Compaction {
 /// The range to compact, if a compaction is due.
 fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wall_ms: u64) -> Option<Dirty> {
     let settings = partition.hosted.compaction.as_deref()?;
-    let from = row.map_or(Offset(0), |row| row.clean).max(partition.visible_start);
+    let from = row.map_or(Offset(0), |row| row.clean).max(partition.stored_start);
     let youngest_ms = i64::try_from(wall_ms.saturating_sub(settings.lag_ms_min)).unwrap_or(i64::MAX);
     let mut found = Dirty { from, until: from, replaced: from };
     let mut clean_bytes = 0;
@@ -290,13 +290,13 @@ impl Compacting {
         if self.pass == Pass::Noting {
             let full_at = self.keys.as_ref().and_then(|keys| keys.full_at);
             self.until = full_at.map_or(self.until, |full_at| full_at.min(self.until));
-            *from = (*from).max(self.from).max(partition.visible_start);
+            *from = (*from).max(self.from).max(partition.stored_start);
             if *from >= self.until {
                 self.pass = Pass::Copying;
-                *from = partition.visible_start;
+                *from = partition.stored_start;
             }
         }
-        *from = (*from).max(partition.visible_start);
+        *from = (*from).max(partition.stored_start);
         let Some(run_ref) = partition.runs.get(partition.run_index(*from)).filter(|run| run.end <= self.replaced)
         else {
             return if self.pass == Pass::Copying { CompactionInput::End } else { CompactionInput::Gone };

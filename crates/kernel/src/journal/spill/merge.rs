@@ -443,7 +443,7 @@ impl Journal {
                 job.from = Some((PartitionId(partition.id.0 + 1), Offset(0)));
                 continue;
             }
-            let offset = offset.max(partition.visible_start);
+            let offset = offset.max(partition.stored_start);
             let at = partition.run_index(offset);
             let found = partition.runs[at..].iter().position(|run| job.sources.contains(&run.segment));
             let Some((at, run_ref)) = found.and_then(|found| Some((at + found, partition.runs.get(at + found)?)))
@@ -554,7 +554,7 @@ impl Journal {
         let Some(partition) = self.state.partitions.get(compacting.partition) else {
             return self.merge_abort(None);
         };
-        let mut from = job.from.map_or(partition.visible_start, |(_, offset)| offset);
+        let mut from = job.from.map_or(partition.stored_start, |(_, offset)| offset);
         match compacting.next(partition, &self.segments, &mut from) {
             compaction::CompactionInput::End => self.merge_end(),
             compaction::CompactionInput::Gone => self.merge_abort(None),

@@ -595,7 +595,7 @@ impl Journal {
             if partition.tail.capacity() > 64 + 4 * partition.tail.len() {
                 partition.tail.shrink_to(2 * partition.tail.len());
             }
-            if run.end > partition.visible_start {
+            if run.end > partition.stored_start {
                 // A partition may get several runs, so insert in offset order.
                 partition.runs.insert(partition.run_index(run.first), run);
                 partition.run_bytes += self.segments.retain(&run);

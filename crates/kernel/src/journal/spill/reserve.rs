@@ -165,7 +165,7 @@ impl Journal {
         let Some(index) = &job.index else { return 0 };
         let is_alive = |run: &Run| {
             let partition = self.state.partitions.get(run.partition);
-            partition.is_some_and(|partition| run.last_offset >= partition.visible_start)
+            partition.is_some_and(|partition| run.last_offset >= partition.stored_start)
         };
         let runs = || (0..).zip(&index.runs);
         let alive = runs().filter(|(_, run)| is_alive(run)).map(|(number, run)| run.repeats().unwrap_or(number));

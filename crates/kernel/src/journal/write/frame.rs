@@ -275,6 +275,7 @@ impl Journal {
             .map(|partition| Touched {
                 partition: partition.id,
                 start: partition.start,
+                needed_from: partition.needed_from(),
                 stable: partition.decided_stable(),
                 next: partition.next,
             })

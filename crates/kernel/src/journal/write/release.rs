@@ -30,6 +30,7 @@ pub(in crate::journal) struct ClosedFrame {
 pub(in crate::journal) struct Touched {
     pub partition: PartitionId,
     pub start: Offset,
+    pub needed_from: Offset,
     pub stable: Offset,
     pub next: Offset,
 }
@@ -262,17 +263,21 @@ impl Journal {
         for touched in touched {
             let Some(partition) = self.state.partitions.get_mut(touched.partition) else { continue };
             // A moved start fires watches too, or readers would keep reporting the old start.
-            if (touched.next > partition.high || touched.start > partition.visible_start)
+            // So does a deletion that keeps the partition, whose readers must learn that their topic is gone.
+            if (touched.next > partition.high
+                || touched.start > partition.visible_start
+                || partition.hosted.is_deleted())
                 && let Some(watches) = partition.watches.take()
             {
                 self.watches.fire(touched.partition, *watches);
             }
             partition.high = partition.high.max(touched.next);
-            if touched.start > partition.visible_start {
-                partition.visible_start = touched.start;
+            partition.visible_start = partition.visible_start.max(touched.start);
+            if touched.needed_from > partition.stored_start {
+                partition.stored_start = touched.needed_from;
                 let segments = &mut self.segments;
                 self.state.spread_bytes -= partition.release(|run| segments.release(run));
-                self.cold.cache.forget(touched.partition, Offset(0)..touched.start);
+                self.cold.cache.forget(touched.partition, Offset(0)..touched.needed_from);
             }
             self.state.transactions.make_visible(partition, touched.stable);
         }

@@ -304,6 +304,17 @@ pub(super) struct ActiveState {
     pub(super) leases: usize,
 }
 
+/// Keeps a start with a clock that is far ahead from ending the TTLs of older records.
+///
+/// The queue clock starts at the wall clock and never runs backwards, so it stays ahead even after a correction. That
+/// does no harm to new records. Older records get the difference to the trusted time added to their TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TtlExtension {
+    /// The records that arrived before this queue time are older than the jump.
+    pub arrived_before_ms: u64,
+    pub by_ms: u64,
+}
+
 /// The delivery state machine of one queue.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct Ledger {
@@ -316,11 +327,21 @@ pub struct Ledger {
     pub(super) wanted: Option<(u8, u64)>,
     /// Wall-clock deadline of the head's TTL, as of the last step.
     pub(super) head_expires_ms: Option<u64>,
+    #[borsh(skip)]
+    pub(crate) ttl_extension: Option<Arc<TtlExtension>>,
 }
 
 impl Ledger {
     pub fn new(settings: Arc<Settings>) -> Ledger {
-        Ledger { settings, lanes: Vec::new(), busy: None, number_next: 0, wanted: None, head_expires_ms: None }
+        Ledger {
+            settings,
+            lanes: Vec::new(),
+            busy: None,
+            number_next: 0,
+            wanted: None,
+            head_expires_ms: None,
+            ttl_extension: None,
+        }
     }
 
     pub fn settings(&self) -> &Arc<Settings> {
@@ -486,7 +507,12 @@ impl Ledger {
 
     /// Takes the durable state of another ledger. Leases and consumers end, and no old handle fits a later lease.
     pub(crate) fn replace(&mut self, other: Ledger) {
-        *self = Ledger { settings: self.settings.clone(), number_next: self.number_next, ..other };
+        *self = Ledger {
+            settings: self.settings.clone(),
+            number_next: self.number_next,
+            ttl_extension: self.ttl_extension.take(),
+            ..other
+        };
     }
 
     /// Applies an outcome and queues it for logging.
@@ -772,10 +798,12 @@ impl Ledger {
     /// The wall-clock time at which a record's TTL ends, if any.
     pub fn expires_ms(&self, meta: &Meta) -> Option<u64> {
         let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.arrival_ms.saturating_add(ttl_ms));
-        match (by_queue, meta.expires_ms) {
-            (Some(one), Some(other)) => Some(one.min(other)),
-            (one, other) => one.or(other),
-        }
+        let expires_ms = match (by_queue, meta.expires_ms) {
+            (Some(one), Some(other)) => one.min(other),
+            (one, other) => one.or(other)?,
+        };
+        let extension = self.ttl_extension.as_ref().filter(|extension| meta.arrival_ms < extension.arrived_before_ms);
+        Some(expires_ms.saturating_add(extension.map_or(0, |extension| extension.by_ms)))
     }
 
     /// True unless delivering this key could grow a settled set that is at its memory limit.

@@ -284,7 +284,7 @@ impl LeaseOps<'_> {
     }
 
     fn partition(&self, id: PartitionId) -> Option<&Partition> {
-        self.journal.state().partitions.get(id)
+        self.journal.state().partitions.served(id)
     }
 
     fn queue(&self, id: PartitionId) -> Option<&LiveQueue> {

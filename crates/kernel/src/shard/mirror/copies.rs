@@ -69,7 +69,7 @@ pub(in crate::shard) fn to_validate(journal: &Journal, command: &Command) -> Opt
 }
 
 fn target<'a>(journal: &'a Journal, ctx: &Ctx, id: PartitionId) -> Result<&'a Partition, Error> {
-    let partition = journal.state().partitions.get(id).ok_or(Error::Refused(PublishError::NotFound))?;
+    let partition = journal.state().partitions.served(id).ok_or(Error::Refused(PublishError::NotFound))?;
     if !append::allowed(ctx, &partition.hosted, Action::Write) {
         return Err(Error::Refused(PublishError::Denied));
     }

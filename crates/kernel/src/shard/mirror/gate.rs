@@ -67,6 +67,7 @@ fn is_served_away(state: &State, ctx: &Ctx, command: &Command) -> bool {
         Command::Publish(_)
         | Command::PublishIf { .. }
         | Command::Trim(_)
+        | Command::TrimRecoverably { .. }
         | Command::DeclareTopic(_)
         | Command::AlterTopic(_)
         | Command::DeleteTopic { .. }

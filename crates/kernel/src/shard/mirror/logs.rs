@@ -13,10 +13,12 @@ use crate::auth::{Action, Resource};
 use crate::catalog::Topic;
 use crate::catalog::pools;
 use crate::log::append::allowed;
+use crate::log::partition::Partition;
 use crate::mirror::kept::Label;
-use crate::mirror::logs::{Answer, Append, Cursor, End, Error, KeptFor, MIRROR_SETTING, ROWS_MAX, Request};
+use crate::mirror::logs::{Answer, Append, Cursor, End, Error, KeptFor, KeptRange, MIRROR_SETTING, ROWS_MAX, Request};
 use crate::mirror::table::{Scope, visible};
 use crate::mirror::{MirrorError, SiteRole, SiteStatus};
+use crate::tables::kept::KeptTrim;
 use model::{Lsn, NamespaceId, Now, PartitionId, RequestId, TopicId};
 use std::sync::Arc;
 
@@ -143,6 +145,20 @@ impl MirrorOps<'_> {
                 self.restore_topic(now, ctx, *topic, name.clone())?;
                 Outcome::Placed
             }
+            Request::KeptRanges { after } => {
+                let ranges = self.kept_ranges(namespace, *after);
+                let recoverable_ms = self.journal.config().recoverable_ms;
+                Outcome::Report(Answer::KeptRanges { ranges, recoverable_ms }, self.journal.state().applied)
+            }
+            Request::DiscardTrim { id } => {
+                let trimmed: Vec<PartitionId> = self.journal.kept_trims().map(|(partition, _)| *partition).collect();
+                for partition in trimmed {
+                    if self.check_partition(namespace, partition).is_ok() {
+                        self.journal.change_trims(partition, |trims| trims.retain(|trim| trim.id != *id));
+                    }
+                }
+                Outcome::Logged(Answer::Done)
+            }
             Request::Discard { topic } => {
                 let kept = self.topic_in(NamespaceId(!namespace.0), *topic)?;
                 ctx.audit(format_args!("the kept topic {}", kept.name), "deleted");
@@ -184,6 +200,33 @@ impl MirrorOps<'_> {
         Outcome::Report(Answer::Ends { ends: ends.collect(), cursor }, lsn)
     }
 
+    fn kept_ranges(&self, namespace: NamespaceId, after: Option<PartitionId>) -> Vec<KeptRange> {
+        let state = self.journal.state();
+        let whole = |id| {
+            let partition = state.partitions.get(id).filter(|_| Some(id) > after)?;
+            let topic = partition.hosted.topic;
+            let Partition { index, start: from, next: to, .. } = *partition;
+            Some(KeptRange { id: topic, topic, index, partition: id, from, to, trimmed_ms: None })
+        };
+        let mut ranges: Vec<_> = partitions_in(state, Scope::of(NamespaceId(!namespace.0))).filter_map(whole).collect();
+        for (id, trims) in self.journal.kept_trims().filter(|(id, _)| self.check_partition(namespace, **id).is_ok()) {
+            for &KeptTrim { id: trim, from, to, since_ms } in trims {
+                ranges.extend(whole(*id).map(|all| KeptRange {
+                    id: trim,
+                    from,
+                    to,
+                    trimmed_ms: Some(since_ms),
+                    ..all
+                }));
+            }
+        }
+        ranges.sort_by_key(|range| range.partition);
+        if let Some(first_beyond) = ranges.get(ROWS_MAX).map(|range| range.partition) {
+            ranges.retain(|range| range.partition < first_beyond);
+        }
+        ranges
+    }
+
     fn put_single_topic(&mut self, now: Now, ctx: &Ctx, mut wanted: DeclareTopic) -> Result<(), Failure> {
         self.check_primary(ctx.namespace)?;
         let before = self.journal.state().topics.catalog.named(ctx.namespace, &wanted.name).cloned();
@@ -192,6 +235,11 @@ impl MirrorOps<'_> {
         }
         if before.as_ref().is_some_and(|before| !before.is_mirror() || self.is_promoting(ctx.namespace, before.id)) {
             return Err(Error::NotMirror.into());
+        }
+        // An import creates its deleted topic again under the same id, and copies the records afresh.
+        let deleted = self.topic_in(NamespaceId(!ctx.namespace.0), wanted.topic);
+        if deleted.is_ok_and(|it| it.is_mirror() && Label::of(&it.name).is_some_and(|it| it.why == KeptFor::Recovery)) {
+            self.placements().remove_topic(wanted.topic, None);
         }
         if before.is_none() && self.journal.state().topics.get(wanted.topic).is_some() {
             return Err(Error::Declare(DeclareError::Exists).into());
@@ -218,7 +266,15 @@ impl MirrorOps<'_> {
         let settings = kept.settings.clone();
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         check_log_capacity(self.journal, self.journal.has_capacity())?;
-        self.placements().put_mirrored_topic(now, ctx, &wanted, kept.owner.clone(), None)?;
+        let offsets = self.journal.kept_offsets(id);
+        self.journal.begin_group(0);
+        let restored = self.placements().put_mirrored_topic(now, ctx, &wanted, kept.owner.clone(), None);
+        if restored.is_ok() {
+            self.journal.restore_offsets(ctx.namespace, offsets);
+        }
+        self.journal.end_group();
+        restored?;
+        self.queues.with(self.journal).subscribe_mirrored(ctx.namespace, &name);
         let term = self.journal.state().sites().site_status(ctx.namespace).term;
         self.placements().raise_epochs(ctx.namespace, term);
         self.coordinators().handle_new_topic(now, ctx.namespace, &name);
@@ -286,9 +342,11 @@ fn check_rights(ctx: &Ctx, request: &Request) -> Result<(), MirrorError> {
         | Request::Ends { .. }
         | Request::Orphans { .. }
         | Request::ForgetOrphans { .. }
-        | Request::Kept
-        | Request::Restore { .. }
-        | Request::Discard { .. } => ctx.principal.has_every_right() || ctx.may(Resource::Node, Action::Alter),
+        | Request::Kept => ctx.principal.has_every_right() || ctx.may(Resource::Node, Action::Alter),
+        Request::Restore { .. }
+        | Request::Discard { .. }
+        | Request::KeptRanges { .. }
+        | Request::DiscardTrim { .. } => ctx.may(Resource::Node, Action::Alter),
     };
     if is_allowed { Ok(()) } else { Err(MirrorError::Denied) }
 }

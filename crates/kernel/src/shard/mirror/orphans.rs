@@ -24,7 +24,7 @@ impl MirrorOps<'_> {
         ids.sort_unstable();
         ids.dedup();
         let mut rows = Vec::new();
-        for partition in ids.into_iter().filter(|id| Some(*id) > after).filter_map(|id| state.partitions.get(id)) {
+        for partition in ids.into_iter().filter(|id| Some(*id) > after).filter_map(|id| state.partitions.served(id)) {
             if visible(partition.hosted.namespace) == namespace && rows.len() < ROWS_MAX {
                 rows.extend(self.orphans_of(partition));
             }
@@ -72,11 +72,7 @@ impl MirrorOps<'_> {
                 return;
             }
             let state = self.journal.state();
-            // A namespace may be missing from the access tables just because it is newer than they are. It counts as
-            // deleted only if the tables have already issued its id.
-            let access = &state.published_access;
-            let is_deleted =
-                scope.namespace.0 < access.namespace_next() && access.home_shards().get(scope.namespace).is_none();
+            let is_deleted = state.is_namespace_deleted(scope.namespace);
             let has_topic = state.topics.get(scope.topic).is_some() || state.hosted.contains_key(&scope.topic);
             if scope.topic == TopicId::NONE {
                 self.expire_kept(now, scope.namespace, is_deleted);
@@ -94,7 +90,8 @@ impl MirrorOps<'_> {
 
     fn expire_kept(&mut self, now: Now, namespace: NamespaceId, is_deleted: bool) {
         for kept in self.placements().kept_topics(namespace) {
-            if is_deleted || (kept.why != KeptFor::Orphans && now.wall_ms >= kept.since_ms.saturating_add(KEPT_MS)) {
+            let stays_a_day = matches!(kept.why, KeptFor::Deletion | KeptFor::Recopy);
+            if is_deleted || (stays_a_day && self.journal.has_lasted(now, kept.since_ms, KEPT_MS)) {
                 self.placements().remove_topic(kept.topic, None);
             }
         }

@@ -11,7 +11,7 @@ use crate::api::command::{Ctx, DeclareTopic};
 use crate::api::error::{AlterError, DeclareError};
 use crate::api::reply::Reply;
 use crate::catalog::{Placement, Topic, home_shard};
-use crate::format::v1::entry::Entry;
+use crate::format::v1::entry::{Entry, put_bytes};
 use crate::limits::footprint::Footprint;
 use crate::log::lineage;
 use crate::mirror::kept::Label;
@@ -60,19 +60,22 @@ impl PlacementOps<'_> {
         if before.as_ref() == Some(&topic) {
             return Ok(());
         }
-        let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
+        let counted = before.as_deref().filter(|before| !before.namespace.is_hidden());
+        let more = Footprint::of_topic(&topic).beyond(counted.map(Footprint::of_topic).unwrap_or_default());
         let capacity =
             self.journal.check_capacity(ctx, format_args!("topic {}", topic.name), topic.owner.as_ref(), more);
         capacity.map_err(|full| Error::Declare(DeclareError::Full(full)))?;
 
         let values = Values::between(before.as_deref().into_iter().flat_map(shown), shown(&topic));
-        ctx.audit_values(format_args!("topic {}", topic.name), "mirrored", &values);
+        let change = if before.is_some() && counted.is_none() { "restored" } else { "mirrored" };
+        ctx.audit_values(format_args!("topic {}", topic.name), change, &values);
         self.journal.begin_group(0);
         if let Some((namesake, why)) = namesake.zip(displaced) {
             self.hide_topic(now, namesake, why);
         }
         let visible = before.clone().filter(|it| (it.namespace, &it.name) == (topic.namespace, &topic.name));
         if let Some(before) = before.as_ref().filter(|_| visible.is_none()) {
+            self.journal.log(Entry::TopicDelete(before.id));
             self.free_name(before);
         }
         self.put_changed(visible, topic.clone());
@@ -88,23 +91,33 @@ impl PlacementOps<'_> {
         };
         let name = Label { why, since_ms: now.wall_ms, first_index: 0, name: &topic.name }.hidden_name(id);
         let vhost = self.journal.state().published_access.namespace_name(topic.namespace).map(|vhost| &**vhost);
-        let change = match why {
-            KeptFor::Orphans => "set aside: the new home has never had the topic; see `polylog link orphans`",
-            KeptFor::Deletion | KeptFor::Recopy => "set aside for a day: the home site has deleted the topic",
+        let report =
+            |change| Requester { vhost, ..Requester::default() }.changed(format_args!("topic {}", topic.name), change);
+        match why {
+            KeptFor::Orphans => report("set aside: the new home has never had the topic; see `polylog link orphans`"),
+            KeptFor::Deletion | KeptFor::Recopy => report("set aside for a day: the home site has deleted the topic"),
+            KeptFor::Recovery => {}
+        }
+        let offsets = self.journal.offset_entries(&topic);
+        self.journal.begin_group(offsets.iter().map(put_bytes).sum());
+        match topic.partitions.first().filter(|_| why == KeptFor::Recovery) {
+            // The topic's last binding may take an auto-delete exchange along. A mirror hears of that from its source.
+            Some(first) => self.journal.unbind_queue(first.partition, vec![Entry::TopicDelete(id)]),
+            None => self.journal.log(Entry::TopicDelete(id)),
         };
-        Requester { vhost, ..Requester::default() }.changed(format_args!("topic {}", topic.name), change);
-        self.journal.begin_group(0);
         self.free_name(&topic);
         self.put_changed(
             None,
             Arc::new(Topic { namespace: NamespaceId(!topic.namespace.0), name, ..(*topic).clone() }),
         );
+        for entry in offsets {
+            self.journal.log(entry);
+        }
         self.journal.end_group();
     }
 
-    /// Ends a topic's bindings, feeds and group positions. The partitions stay.
+    /// Follows a `TopicDelete` that leaves the partitions: ends the topic's feeds, and hides the topic from the heads.
     fn free_name(&mut self, topic: &Topic) {
-        self.journal.log(Entry::TopicDelete(topic.id));
         self.journal.subscribe(topic, false);
         if let Some(pending) = self.placements.pending.get_mut(&topic.id) {
             pending.visible = None;

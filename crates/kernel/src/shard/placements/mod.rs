@@ -17,6 +17,7 @@
 mod hosting;
 mod mirrored;
 mod orders;
+mod recoverable;
 mod siblings;
 
 use crate::api::command::{Ack, AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
@@ -25,7 +26,7 @@ use crate::api::error::{AlterError, DeclareError, DeleteError, violation};
 use crate::api::lease::Source;
 use crate::api::reply::{Altered, Declared, Reply, log_failed};
 use crate::api::system;
-use crate::auth::Sources;
+use crate::auth::{Principal, Sources};
 use crate::auth::home_shards::HomeShards;
 use crate::catalog::choice::Choice;
 use crate::catalog::pools::ShardTable;
@@ -38,12 +39,13 @@ use crate::limits::footprint::Footprint;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::lineage;
 use crate::mirror::SiteRole;
+use crate::mirror::logs::KeptFor;
 use crate::mirror::table::Scope;
 use crate::telemetry::refusal::Values;
 use hosting::Home;
 use model::format::Format;
 use model::planted::{Bug, planted};
-use model::{ConnectionId, Lsn, NamespaceId, PartitionId, RequestId, ShardId, TopicId};
+use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId, ShardId, TopicId};
 use siblings::CatchUp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,6 +71,8 @@ pub(super) struct Placements {
     requests: BTreeMap<Scope, orders::OrderCheck>,
     /// The sources of copies at the end of the last drain.
     sources: Sources,
+    /// The monotonic time of the next sweep (`recoverable.rs`).
+    sweep_us: u64,
 }
 
 #[derive(Debug)]
@@ -101,6 +105,7 @@ impl Placements {
             until_shown: Vec::new(),
             requests: BTreeMap::new(),
             sources,
+            sweep_us: 0,
         }
     }
 
@@ -148,7 +153,7 @@ impl PlacementOps<'_> {
             Command::Read(read) => awaits(read.partition),
             Command::Locate(locate) => awaits(locate.partition),
             Command::Find(find) => awaits(find.partition),
-            Command::Trim(trim) => awaits(trim.partition),
+            Command::Trim(trim) | Command::TrimRecoverably { trim, .. } => awaits(trim.partition),
             Command::Acquire(acquire) => {
                 acquire.sources.iter().any(|source| matches!(source, Source::Partition(id) if awaits(*id)))
             }
@@ -357,7 +362,7 @@ impl PlacementOps<'_> {
     fn subscribe_new_owners(&mut self, before: Option<&Topic>, topic: &Topic, owners: &[ShardId]) {
         let old = before.map_or_else(Vec::new, |before| before.owners_beside(self.journal.config().shard));
         let new: Vec<ShardId> = owners.iter().copied().filter(|shard| old.binary_search(shard).is_err()).collect();
-        if new.is_empty() || planted(Bug::NewOwnerNotSubscribed) {
+        if new.is_empty() || topic.namespace.is_hidden() || planted(Bug::NewOwnerNotSubscribed) {
             return;
         }
         if self.journal.outbox().feeds(topic.id) {
@@ -390,7 +395,7 @@ impl PlacementOps<'_> {
         rows
     }
 
-    pub(super) fn delete_topic(&mut self, ctx: &Ctx, request_id: RequestId, id: TopicId) {
+    pub(super) fn delete_topic(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, id: TopicId) {
         let decided = if self.journal.has_failed() {
             Err(DeleteError::LogFailed)
         } else {
@@ -404,7 +409,17 @@ impl PlacementOps<'_> {
             }
         };
         ctx.audit(format_args!("topic {}", topic.name), "deleted");
-        self.remove_topic(id, Some((ctx.connection, request_id, Reply::Deleted(Ok(())))));
+        let reply = (ctx.connection, request_id, Reply::Deleted(Ok(())));
+        // Unchecked: no right is lifted. The broker deletes only what has expired, or what a deleted vhost leaves.
+        if ctx.principal == Principal::System || !self.journal.keeps_deleted(ctx.namespace) {
+            return self.remove_topic(id, Some(reply));
+        }
+        // As in `remove_topic`, no reply waits for the other shards.
+        let mut replies = self.placements.pending.remove(&id).map_or(Vec::new(), |pending| pending.replies);
+        replies.push(reply);
+        self.hide_topic(now, id, KeptFor::Recovery);
+        self.placements.sweep_us = 0;
+        self.catalog_changed(replies);
     }
 
     /// Deletes a topic with its partitions on all shards. The reply follows the catalog.

@@ -20,6 +20,10 @@ impl Clock {
         Clock(Now { wall_ms: now.wall_ms.max(past_ms), ..now })
     }
 
+    pub(super) fn start_ms(&self) -> u64 {
+        self.0.wall_ms
+    }
+
     /// Replaces the wall-clock part of `now` with queue time. Idempotent.
     pub(super) fn at(&self, now: Now) -> Now {
         let passed_us = now.mono_us.saturating_sub(self.0.mono_us);

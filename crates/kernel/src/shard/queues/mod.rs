@@ -131,6 +131,8 @@ pub(super) struct Queues {
     /// The queues whose next dead letter, and the partitions whose pending feeds, wait for a validation result.
     awaiting_validation: BTreeSet<PartitionId>,
     clock: Clock,
+    /// The extension that the ledgers have, or 0.
+    ttl_extension_ms: u64,
     /// The route cache.
     destinations: Destinations,
 }

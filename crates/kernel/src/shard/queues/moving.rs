@@ -112,6 +112,7 @@ impl QueueOps<'_> {
             // Caches, and work that has ended by now.
             chunks: _,
             full: _,
+            ttl_extension_ms: _,
             moving: _,
             granted: _,
             destinations: _,
@@ -187,6 +188,9 @@ impl QueueOps<'_> {
         for change in exchanges.chain(bindings.into_iter().map(RouteChange::Bind)) {
             self.journal.change_routes(vec![change]);
         }
+        // The moved ledgers have no extension yet.
+        self.queues.ttl_extension_ms = 0;
+        self.follow_clock(arrival.now);
         scratch_numbers
     }
 

@@ -160,7 +160,8 @@ impl TransactionOps<'_> {
 
     /// Forgets the longest idle transactional id if that transactional id has expired, and otherwise ends the sweep.
     fn forget_expired(&mut self) {
-        let oldest_kept_ms = self.now.wall_ms.saturating_sub(self.journal().config().transactional_id_expiry_ms);
+        let now_ms = self.coordinators.journal.trusted_time(self.now).wall_ms;
+        let oldest_kept_ms = now_ms.saturating_sub(self.journal().config().transactional_id_expiry_ms);
         let expired = self.transaction_table().idle().iter().take_while(|(since_ms, _)| *since_ms < oldest_kept_ms);
         let first =
             expired.filter_map(|(_, id)| self.transaction_table().with_id(*id)).find(|(name, _)| self.is_primary(name));

@@ -390,7 +390,8 @@ impl TransactionOps<'_> {
             if journal.state().topics.get(topic).is_some_and(|found| found.is_mirror()) {
                 return Err(TransactionError::Overloaded);
             }
-            let placement = journal.state().topics.get(topic).and_then(|found| found.partitions.get(index as usize));
+            let found = journal.state().topics.get(topic).filter(|found| !found.namespace.is_hidden());
+            let placement = found.and_then(|found| found.partitions.get(index as usize));
             let placement = placement.ok_or(TransactionError::NoPartition)?;
             if !self.transaction_table().has_joined(producer.id, placement.partition) {
                 new.insert(placement.partition, Joined { shard: placement.shard, topic, index });

@@ -23,6 +23,7 @@ mod site;
 pub use orphan_records::{OrphanFailure, OrphanRecord, OrphanRecords, OrphansPublished, PublishOrphans};
 pub use orphans::{OrphanSet, ReleaseOrphans, count_orphans};
 pub use rows::{SiteStats, all_links, all_sites, links_of};
+pub(super) use site::ask_logs;
 
 use super::error::optional;
 use super::listing::{Key, Selector};
@@ -102,13 +103,13 @@ impl Admin {
         Ok(())
     }
 
-    fn enter_links(&self, namespace: &str) -> Result<Scope> {
+    pub(super) fn enter_links(&self, namespace: &str) -> Result<Scope> {
         self.require(Right::Administer)?;
         // Unchecked: an administrator can grant any permission.
         Ok(Scope::system(&self.host, namespace)?.acting_as(self.trusted(namespace).owning_nothing()))
     }
 
-    fn enter_changing_links(&self, namespace: &str) -> Result<Scope> {
+    pub(super) fn enter_changing_links(&self, namespace: &str) -> Result<Scope> {
         let scope = self.enter_links(namespace)?;
         self.check_changeable(&scope)?;
         self.require_format(Format::V4, "a link").map(|()| scope)

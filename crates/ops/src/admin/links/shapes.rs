@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The requests and answers about links and sites.
 
+use crate::admin::kept::KeptTopic;
 use crate::admin::listing::Row;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -256,43 +257,6 @@ pub struct Site {
     pub orphan_records: u64,
     /// The topics that the mirror has set aside.
     pub kept_topics: Vec<KeptTopic>,
-}
-
-/// A topic, or some of its partitions, that a mirror has set aside. No client sees such a topic.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct KeptTopic {
-    /// The id.
-    pub id: String,
-    /// The name that clients knew.
-    pub name: String,
-    /// The number of partitions.
-    pub partition_count: u64,
-    /// The reason.
-    pub reason: KeptReason,
-    /// The time at which the topic was set aside, in Unix milliseconds.
-    pub since_ms: u64,
-    /// The time at which the broker deletes the topic; null for orphans.
-    pub until_ms: Option<u64>,
-}
-
-/// The reason why a mirror has set a topic aside.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum KeptReason {
-    /// The home site has deleted the topic.
-    Deleted,
-    /// A fresh copy has replaced the partition.
-    Recopied,
-    /// The partitions hold orphans.
-    Orphans,
-}
-
-/// Brings a kept topic back.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TopicRestoration {
-    /// The default is the topic's former name.
-    pub name: Option<String>,
 }
 
 impl Link {

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A namespace's role at this site, the two ways to move its home, and the topics that a mirror has kept.
+//! A namespace's role at this site, and the two ways to move its home.
 //!
 //! Owns: the term and the gap of a forced promotion. Must not know: the steps of a switch, which the link takes.
 //! Invariant: repeating a switch or a promotion never moves the home again.
 
 use super::rows::role_word;
-use super::shapes::{KeptReason, KeptTopic, Link, LinkState, LinkSwitch, Promotion, Site, TopicRestoration};
-use super::{control, count_orphans, find, links_of, may_have_links};
-use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope};
+use super::shapes::{Link, LinkState, LinkSwitch, Promotion, Site};
+use super::{control, count_orphans, find, links_of};
+use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope, kept};
 use kernel::Reply;
-use kernel::mirror::logs::{self, KEPT_MS, KeptFor, Request};
+use kernel::mirror::logs::{self, Request};
 use kernel::mirror::{self, MirrorError, SiteId, SiteRole, SiteStatus};
-use model::{ShardId, TopicId, base64};
+use model::{ShardId, base64};
 use service_links::definitions::{Kind, Order};
 use service_links::requests::Verb;
 
@@ -22,7 +22,6 @@ impl Admin {
     pub async fn site(&self, namespace: &str) -> Result<Site> {
         let scope = self.enter_links(namespace)?;
         let site_status = scope.catalog().site_status(scope.ctx.namespace);
-        let kept = if may_have_links(&scope) { kept(&scope).await? } else { Vec::new() };
         Ok(Site {
             namespace: scope.name.to_string(),
             role: role_word(site_status.role),
@@ -30,7 +29,7 @@ impl Admin {
             site_id: self.site_id()?.to_string(),
             home_site_id: (site_status.term > 0).then(|| site_status.primary.to_string()),
             orphan_records: count_orphans(&scope).await?,
-            kept_topics: kept.into_iter().map(kept_topic).collect(),
+            kept_topics: kept::of_mirror(&scope).await?,
         })
     }
 
@@ -111,28 +110,6 @@ impl Admin {
         self.site(namespace).await
     }
 
-    /// Brings a kept topic back. The namespace must be at home here.
-    pub async fn restore_topic(&self, namespace: &str, id: &str, restoration: TopicRestoration) -> Result<()> {
-        let scope = self.enter_changing_links(namespace)?;
-        let found = find_kept(&scope, id).await?;
-        if scope.catalog().site_role(scope.ctx.namespace) != SiteRole::Primary {
-            return Err(AdminError::conflict("only the home site restores a topic; run `polylog link switch` here"));
-        }
-        let request = Request::Restore { topic: found.topic, name: restoration.name.map(Into::into) };
-        ask_logs(&scope, scope.shard(), request).await?;
-        self.audit_site(&scope, format_args!("restored the kept topic {}", found.name));
-        Ok(())
-    }
-
-    /// Deletes a kept topic with its records.
-    pub async fn discard_topic(&self, namespace: &str, id: &str) -> Result<()> {
-        let scope = self.enter_changing_links(namespace)?;
-        let found = find_kept(&scope, id).await?;
-        ask_logs(&scope, scope.shard(), Request::Discard { topic: found.topic }).await?;
-        self.audit_site(&scope, format_args!("discarded the kept topic {}", found.name));
-        Ok(())
-    }
-
     pub(super) fn audit_site(&self, scope: &Scope, change: impl std::fmt::Display) {
         self.trusted(&scope.name).requester().changed(format_args!("vhost {}", scope.name), change);
     }
@@ -180,40 +157,7 @@ async fn site_status(scope: &Scope) -> Result<(SiteStatus, bool)> {
     }
 }
 
-async fn kept(scope: &Scope) -> Result<Vec<logs::Kept>> {
-    match ask_logs(scope, scope.shard(), Request::Kept).await? {
-        logs::Answer::Kept(kept) => Ok(kept),
-        _ => Err(AdminError::wrong_reply()),
-    }
-}
-
-async fn find_kept(scope: &Scope, id: &str) -> Result<logs::Kept> {
-    let found = kept(scope).await?.into_iter().find(|kept| id_text(kept.topic) == id);
-    found.ok_or_else(|| AdminError::not_found("kept topic", id))
-}
-
-/// Hexadecimal, because a command line would take an id that begins with a hyphen for an option.
-fn id_text(topic: TopicId) -> String {
-    format!("{:032x}", u128::from_be_bytes(topic.0))
-}
-
-fn kept_topic(kept: logs::Kept) -> KeptTopic {
-    let reason = match kept.why {
-        KeptFor::Deletion => KeptReason::Deleted,
-        KeptFor::Recopy => KeptReason::Recopied,
-        KeptFor::Orphans => KeptReason::Orphans,
-    };
-    KeptTopic {
-        id: id_text(kept.topic),
-        name: kept.name.to_string(),
-        partition_count: kept.partitions.len() as u64,
-        reason,
-        since_ms: kept.since_ms,
-        until_ms: (reason != KeptReason::Orphans).then_some(kept.since_ms + KEPT_MS),
-    }
-}
-
-pub(super) async fn ask_logs(scope: &Scope, shard: ShardId, request: Request) -> Result<logs::Answer> {
+pub(in crate::admin) async fn ask_logs(scope: &Scope, shard: ShardId, request: Request) -> Result<logs::Answer> {
     use logs::Error::*;
     let mirror::Answer::Logs(answer) = ask_mirror(scope, shard, mirror::Request::Logs(request)).await? else {
         return Err(AdminError::wrong_reply());

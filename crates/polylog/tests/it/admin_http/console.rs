@@ -355,7 +355,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         ack-topic?name=t | ack=written | topics | Acknowledges before the sync
         ack-topic?name=t | ack=synced | topic?name=t | !Acknowledges before the sync
         publish-topic?name=t | payload=early | topic?name=t&tab=records | early
-        trim-topic?name=t | position=latest&confirm=t | topic?name=t&tab=records | !early
+        trim-topic?name=t | position=latest&counted=latest%26&confirm=t | topic?name=t&tab=records | !early
         add-schema | name=t-value&format=AVRO&schema=%22int%22 | topic?name=t&tab=schema | &quot;int&quot;
         add-schema | name=t-value&format=AVRO&schema=%22long%22 | subject?name=t-value&tab=changes | <ins>+ &quot;long
         configure-subject?name=t-value&subject=t-value | compatibility=FULL&mode=READWRITE | schemas | FULL
@@ -388,7 +388,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         set-trigger-owner?name=g | user=guest | triggers | Running
         delete-trigger?name=g | confirm=g | triggers | No triggers yet
         delete-webhook?name=w | confirm=w | webhooks | No webhooks yet
-        delete-topic?name=t | confirm=t | topics | !name=t
+        delete-topic?name=t | confirm=t | topics | !/topic?name=t
         create-copy | name=up&direction=out&topics=none&addresses=127.0.0.1:9&tls=false | link?name=up | >none<
         change-link?name=up | user=edge&password=p | link?name=up | >edge<
         change-link?name=up | tls=true | link?name=up | >Yes<
@@ -430,4 +430,34 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         assert!(browser.post(node, &format!("do/{action}?name=guest"), "key=ci").body.contains("Copy the secret"));
         assert_eq!(browser.post(node, "do/revoke?name=guest&key=ci", "").status, 303);
     }
+}
+
+#[test]
+fn a_form_shows_how_many_messages_go_before_it_takes_the_typed_name() {
+    let broker = Broker::start();
+    let node = &broker.node;
+    broker.ok("PUT /v1/topics/t {}");
+    broker.ok(r#"POST /v1/topics/t/records {"value":"x"}"#);
+    broker.ok(r#"POST /v1/groups/t/reset {"to":{"anchor":"start"},"topics":{"t":[]}}"#);
+    let browser = Browser::log_in(node, "guest");
+    assert!(browser.get(node, "do/delete-topic?name=t").body.contains("This deletes 1 message."));
+    assert!(browser.post(node, "do/trim-topic?name=t", "position=20261201&confirm=t").body.contains("lies behind t-0"));
+    assert_eq!(browser.post(node, "do/configure-topic?name=t", "settings=retention.ms%3D2d").status, 303);
+    for (action, form, sentence) in [
+        ("reset-group", "position=latest", "This skips 1 message."),
+        ("configure-topic", "settings=retention.ms%3D59000", "This deletes 1 message."),
+        ("trim-topic", "position=latest", "This deletes 1 message."),
+    ] {
+        let post = |more: &str| browser.post(node, &format!("do/{action}?name=t"), &format!("{form}&{more}"));
+        let page = post("confirm=t").body;
+        assert!(page.contains(sentence), "{action}: {page}");
+        let counted = page.split(r#"name="counted" value=""#).nth(1).unwrap().split('"').next().unwrap();
+        let counted = format!("counted={}", encoded(&counted.replace("&amp;", "&")));
+        assert!(post(&counted).body.contains("The typed name differs."), "{action}");
+        assert_eq!(post(&format!("{counted}&confirm=t")).status, 303, "{action}");
+    }
+    let page = browser.get(node, "topics").body;
+    let button = page.split('"').find_map(|link| link.strip_prefix("/console/do/restore-topic")).unwrap();
+    assert_eq!(browser.post(node, &format!("do/restore-topic{}", button.replace("&amp;", "&")), "").status, 303);
+    assert_eq!(broker.ok("GET /v1/topics/t-restored")["partitions"][0]["end_offset"], 1);
 }

@@ -6,11 +6,13 @@ mod contexts;
 mod demo;
 mod groups;
 mod help;
+mod losses;
 mod messages;
 mod mqtt_sessions;
 mod mqtt_words;
 mod queues;
 mod records;
+mod restore;
 mod schemas;
 mod sql;
 mod status;
@@ -89,6 +91,14 @@ impl Cli {
         let mut command = self.command(line);
         command.args(names);
         finish(command, input)
+    }
+
+    /// Sends `VERB path [body]` as `guest`, and expects success.
+    #[track_caller]
+    fn http(&self, request: &str) -> Value {
+        let (status, answer) = crate::support::stand_in::call(self.node.http, "guest:guest", request);
+        assert!(status < 300, "{request}: {status} {answer}");
+        answer
     }
 
     /// Lists only the topic names, because ids are random.

@@ -130,7 +130,7 @@ fn clients_of_four_protocols_continue_after_a_switch_and_orphans_return_after_a_
     assert_eq!(amqp.get("work"), None);
     let heard = MqttClient::connect(&b, "id=lamp durable").hear();
     assert!(heard.starts_with("publish lamp/set on"), "{heard}");
-    run(&b, "link kept restore mistake", "");
+    run(&b, "topic restore mistake", "");
     assert_eq!(kafka.fetch_all("mistake", 0), ["zero", "one"]);
     until(|| get(&a, "topics/mistake")["partitions"][0]["end_offset"] == 2);
 

@@ -15,6 +15,7 @@ use crate::answer;
 use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};
 use ops::admin::exchanges::Exchange;
 use ops::admin::limits::Limited;
+use ops::admin::loss::Loss;
 use ops::admin::namespaces::QUEUE_TYPES;
 use ops::admin::policies::PolicyKind;
 use ops::admin::queues::NewQueue;
@@ -181,6 +182,31 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
         import.row("users", row).await.map_err(|error| located(error, "users", row))?;
     }
     Ok(Imported { skipped: import.skipped })
+}
+
+/// The messages that the document's policies would drop from existing queues and streams. Each policy counts alone.
+pub async fn loss(admin: &Admin, vhost: Option<&str>, document: &Value) -> Result<Loss> {
+    let mut loss = Loss::default();
+    for (part, kind) in [("policies", PolicyKind::Regular), ("parameters", PolicyKind::Operator)] {
+        for row in Body(document).rows(part) {
+            let policy = match kind {
+                PolicyKind::Regular => policies::read(row),
+                PolicyKind::Operator if row.text("component") == Some(OPERATOR_POLICY) => {
+                    policies::read(row.child("value"))
+                }
+                PolicyKind::Operator => continue,
+            };
+            // The import itself reports a bad row, and creates a missing vhost.
+            let vhost = vhost.or(row.text("vhost")).or(Body(document).text("original_vhost_name"));
+            let (Some(vhost), Some(name), Ok(policy)) = (vhost, row.text("name"), policy) else { continue };
+            match admin.policy_loss(vhost, kind, name, Some(policy)).await {
+                Ok(more) => loss += Loss { upper_bound: !more.is_empty(), ..more },
+                Err(error) if error.kind == ops::admin::ErrorKind::Unavailable => return Err(error),
+                Err(_) => {}
+            }
+        }
+    }
+    Ok(loss)
 }
 
 /// Adds the row to an error, because a document may have thousands of rows.

@@ -576,6 +576,30 @@ impl QueueOps<'_> {
         for id in self.journal.state().partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
             self.start_queue(now, id);
         }
+        self.follow_clock(now);
+    }
+
+    /// Gives every queue the [`crate::ledger::queue::TtlExtension`] that the clocks now call for.
+    pub(in crate::shard) fn follow_clock(&mut self, now: Now) {
+        /// The two clocks drift apart, which is not worth a walk over all queues.
+        const DRIFT_MS_MAX: u64 = 60_000;
+        let clock = self.queues.clock;
+        let extension = self.journal.ttl_extension(now, clock.start_ms(), clock.at(now).wall_ms);
+        let by_ms = extension.map_or(0, |extension| extension.by_ms);
+        if by_ms.abs_diff(self.queues.ttl_extension_ms) <= DRIFT_MS_MAX {
+            return;
+        }
+        self.queues.ttl_extension_ms = by_ms;
+        let extension = extension.map(std::sync::Arc::new);
+        let durable = self.journal.state().partitions.ids_from(PartitionId(0));
+        for id in durable.chain(self.queues.volatile.keys().copied()).collect::<Vec<_>>() {
+            // The TTL of a hidden queue is a delay. Its end destroys nothing, and must not come late after a stop.
+            let Some(live) = self.queue_uncaptured(id).filter(|live| !live.namespace.is_hidden()) else { continue };
+            live.ledger.ttl_extension.clone_from(&extension);
+            if needs_head(live) {
+                self.queue_with_turn(id);
+            }
+        }
     }
 
     pub(in crate::shard::queues) fn start_queue(&mut self, now: Now, id: PartitionId) {

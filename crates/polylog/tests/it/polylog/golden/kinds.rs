@@ -22,7 +22,14 @@ use storage::local::wal::slot::SlotPage;
 use storage::tiered::formats::decode_backup;
 
 /// Kinds that came after the newest release. The next release adds them to `write.txt`, and empties this list.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &[
+    "logged note KeptTrims 0",
+    "checkpointed note KeptTrims 0",
+    "logged note KeptOffsets 0",
+    "checkpointed note KeptOffsets 0",
+    "logged note Clock 0",
+    "checkpointed note Clock 0",
+];
 /// Kinds that no script can catch, because they last for milliseconds.
 const FLEETING: [&str; 5] = [
     // Only a full disk logs `SegmentsGone`, and the next checkpoint follows at once.
@@ -35,10 +42,11 @@ const FLEETING: [&str; 5] = [
     "checkpointed note Fanouts 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 20] = {
+pub const COORDINATORS: [CoordinatorNumber; 23] = {
     use CoordinatorNumber::{
-        Access, AccountUsage, CopyPositions, DelayCounts, Events, Fanouts, Jobs, KafkaConfigs, KafkaGroups, Lineages,
-        Links, MqttSessions, Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Transactions,
+        Access, AccountUsage, Clock, CopyPositions, DelayCounts, Events, Fanouts, Jobs, KafkaConfigs, KafkaGroups,
+        KeptOffsets, KeptTrims, Lineages, Links, MqttSessions, Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs,
+        Transactions,
     };
     [
         KafkaGroups,
@@ -61,6 +69,9 @@ pub const COORDINATORS: [CoordinatorNumber; 20] = {
         Lineages,
         Links,
         Fanouts,
+        KeptTrims,
+        KeptOffsets,
+        Clock,
     ]
 };
 
@@ -84,6 +95,9 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         | CoordinatorNumber::Links
         | CoordinatorNumber::DelayCounts
         | CoordinatorNumber::Fanouts
+        | CoordinatorNumber::KeptTrims
+        | CoordinatorNumber::KeptOffsets
+        | CoordinatorNumber::Clock
         | CoordinatorNumber::AccountUsage => None,
     }
 }
