@@ -189,6 +189,8 @@ async function journeys(browser) {
   await dialog.getByLabel('Position').fill('latest');
   await press('Preview');
   await see('dialog td', 'invoices');
+  await see('dialog #loss', 'This skips');
+  await dialog.getByLabel('to confirm').fill('archive');
   await press('Reset offsets');
   await see('.state', 'no lag');
 

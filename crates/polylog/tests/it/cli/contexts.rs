@@ -33,6 +33,7 @@ fn a_context_chooses_the_broker_and_its_token_reaches_no_other_broker() {
     assert_eq!((lab.topics(), other.topics()), (vec!["here".to_owned()], vec!["there".to_owned()]));
     assert_eq!(run("consume here", "").ok(), "one\n");
     run("topic delete here", "").fails(2, "In the context lab: Delete here");
+    run("vhost create shop --context other", "").ok();
     run("vhost delete shop --context other", "").fails(2, "In the context other: Delete shop");
 
     let user = |flags: &str| run(&format!("console --json{flags}"), "").json()["user"].take();

@@ -106,7 +106,7 @@ fn group_reset_changes_offsets_only_with_execute() {
     assert_eq!(cli.run("consume t --group g").ok(), "");
 
     let reset = |arguments: &str| {
-        let done = cli.run(&format!("group reset g --execute --json {arguments}")).json();
+        let done = cli.run(&format!("group reset g --execute --yes --json {arguments}")).json();
         assert_eq!((done["group"].as_str(), done["executed"].as_bool()), (Some("g"), Some(true)));
         let offsets: Vec<(i64, i64)> = done["offsets"]
             .as_array()

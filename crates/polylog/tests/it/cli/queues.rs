@@ -33,7 +33,7 @@ fn queues_are_created_described_purged_and_deleted() {
     cli.run("queue describe jbos").fails(3, "there is no queue \"jbos\"; did you mean \"jobs\"?");
     cli.run("queue describe jobs --vhost nowhere").fails(3, "nowhere");
 
-    cli.run("queue purge jobs").fails(2, "Delete 2 waiting messages from jobs?");
+    cli.run("queue purge jobs").fails(2, "Purge jobs? This deletes 2 messages.");
     cli.run("queue purge jobs other --yes").fails(3, "other");
     cli.run("queue delete jobs --if-empty --yes").fails(1, "not empty");
     assert_eq!(cli.ready("jobs"), 2);

@@ -28,7 +28,7 @@ fn an_operator_finds_the_transaction_that_holds_readers_back_and_aborts_it() {
             .any(|line| line.starts_with("polylog_transactions_open") && line.ends_with(" 1"))
     );
 
-    cli.run("transaction abort pay").ok();
+    cli.run("transaction abort pay --yes").ok();
     assert_eq!(cli.run("consume t").ok(), "committed\nbehind\n");
     assert_eq!(cli.run("transaction list --json").json(), json!({ "transactions": [] }));
     assert_eq!(producer.call(5, &commit).error_code, 48, "the commit comes too late");
