@@ -543,6 +543,9 @@ fn a_deleted_topic_stays_hidden_for_a_day_and_can_return() {
         }
         b.now.wall_ms += KEPT_MS;
         b.advance(61_000);
+        // The day has passed in one jump of the clock, which counts only after an hour.
+        assert_eq!(request(b, ShardId::META, Request::Kept) == Ok(Answer::Kept(Vec::new())), is_restored);
+        b.advance(model::time::JumpGuard::HOLD_MS + 61_000);
         let partition = at.partition;
         let isolation = Isolation::High;
         let read = Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: None };

@@ -94,7 +94,10 @@ impl Site {
 
     /// Starts the broker, and waits until both shards serve.
     pub fn start(&self, minutes: i64) -> Node {
-        let node = Node::from(self.serve(minutes));
+        let mut command = self.serve(minutes);
+        // The scripts let days pass between two starts, and expect everything that is due.
+        command.env("POLYLOG_RETENTION_TRUST_CLOCK", "true");
+        let node = Node::from(command);
         until(|| node.get("/v1/shards").1.matches("\"serving\"").count() == 2);
         node
     }
