@@ -19,7 +19,7 @@ class Trial:
     def __init__(self, given, record):
         self.is_quick, self.percent, self.flink = given.quick, given.percent, given.flink
         self.record = record
-        self.broker = Broker({"sql.program": served.program()})
+        self.broker = Broker({"sql.program": served.program(), "retention.recoverable_ms": "0"})
         self.node = self.broker.nodes[0]
         served.await_port(self.node.ready["sql"])
 

@@ -246,7 +246,8 @@ impl Bench {
     /// Starts the requested brokers on empty directories.
     fn up(&mut self, polylog: bool, apache: bool, shared: Option<&Shared>) -> Result<(), String> {
         if polylog && !self.plan.peer_only {
-            let mut plan = BrokerPlan::new(&self.plan.program, &self.folder.join("data").join("polylog"));
+            let mut plan =
+                BrokerPlan::new(&self.plan.program, &self.folder.join("data").join("polylog")).erasing_at_once();
             let tls_address = shared.map(|shared| shared.configure(&mut plan)).transpose();
             let tls_address = tls_address.map_err(|error| error.to_string())?;
             let broker = Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string())?;

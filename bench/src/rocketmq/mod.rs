@@ -77,7 +77,7 @@ pub fn run(options: Options, root: &Path, program: &Path) -> Result<(), String> 
         begin: Instant::now(),
         journal: Journal::begin(comparison(), root, program, quick, !(trial || unrecorded || alone))?,
         clients: Clients::new(Java { root: root.to_owned(), jars, home: home.clone() }, size),
-        plan: BrokerPlan::new(program, &home.join("polylog")).with_listener("rocketmq"),
+        plan: BrokerPlan::new(program, &home.join("polylog")).with_listener("rocketmq").erasing_at_once(),
     };
     if !quick && only.is_empty() {
         bench.journal.floors(&home, quick)?;

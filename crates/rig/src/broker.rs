@@ -54,6 +54,12 @@ impl BrokerPlan {
         }
     }
 
+    /// Keeps no deleted topic, for a run that measures the disk or the memory after a deletion.
+    pub fn erasing_at_once(mut self) -> BrokerPlan {
+        self.environment.push(("POLYLOG_RETENTION_RECOVERABLE_MS".to_owned(), "0".to_owned()));
+        self
+    }
+
     /// Adds an AMQP listener on an ephemeral port.
     pub fn with_amqp(self) -> BrokerPlan {
         self.with_listener("amqp")

@@ -211,7 +211,7 @@ impl Peak {
 }
 
 fn flood(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, String> {
-    let broker_plan = broker_plan(plan, cap, folder, &[]);
+    let broker_plan = broker_plan(plan, cap, folder, &[]).erasing_at_once();
     let begin = Instant::now();
     let shared = Shared::new(History::default(), begin);
     let pace = Pace::default();

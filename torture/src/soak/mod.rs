@@ -101,7 +101,7 @@ pub fn run(plan: &SoakPlan) -> Result<bool, String> {
     let begin = Instant::now();
     let mut soak = Soak {
         rng: Rng::of(plan.seed, 1),
-        plan: broker,
+        plan: broker.erasing_at_once(),
         folder,
         cuts: Cuts::start(Rng::of(plan.seed, 2)).map_err(words)?,
         figures: Figures::default(),
