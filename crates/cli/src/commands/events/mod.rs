@@ -13,12 +13,14 @@ use super::dead_letters::Orders;
 use super::flags::InNamespace;
 use crate::now_ms;
 use crate::outcome::{CommandError, NOT_FOUND};
-use crate::terminal::output::age;
+use crate::terminal::output::{age, plain};
+use crate::terminal::prompt::confirm;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use ops::admin::dead_letters::shapes::NewJob;
 use ops::admin::events::Kind;
 use ops::admin::events::shapes::DeliveryState;
+use ops::text::counted;
 use ops::text::query::encoded;
 use serde_json::{Value, json};
 

@@ -23,7 +23,8 @@ const SAFE: &str = "
     remove_mqtt_rule remove_rule renew_sql_token replay_sql_job replay_trigger resend restore_topic resume_link
     resume_node resume_sql_job resume_table resume_trigger resume_webhook roll_back_settings rotate_keys
     rotate_webhook save_alert_channel save_alert_rule save_link save_mqtt_command_topic save_namespace save_trigger
-    save_user save_webhook search set_key_permission set_permission set_shard_pool sql_heartbeat sql_login
+    save_user save_webhook search set_key_permission set_permission set_shard_pool set_trigger_owner
+    set_webhook_owner sql_heartbeat sql_login
     start_sql_query start_trace stop_trace switch_link tail test_alert_channel test_routing test_trigger
     test_webhook unbind unpin_shard";
 
