@@ -261,9 +261,11 @@ impl MirrorOps<'_> {
     fn restore_topic(&mut self, now: Now, ctx: &Ctx, id: TopicId, name: Option<Arc<str>>) -> Result<(), Failure> {
         self.check_primary(ctx.namespace)?;
         let kept = self.topic_in(NamespaceId(!ctx.namespace.0), id)?;
-        let name = name.or_else(|| Some(Label::of(&kept.name)?.name.into())).ok_or(Error::NotFound)?;
+        let former = Label::of(&kept.name).map(|label| label.name);
+        let name = name.or_else(|| former.map(Arc::from)).ok_or(Error::NotFound)?;
         let partition_count = kept.partitions.len() as u32;
-        let settings = kept.settings.clone();
+        // Rules go by names. Under a new name, a user with a wildcard grant would read what a rule has denied so far.
+        let settings = kept.settings.with_sources(former.filter(|former| **former != *name));
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         check_log_capacity(self.journal, self.journal.has_capacity())?;
         let offsets = self.journal.kept_offsets(id);

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Kept topics: what a deletion, an operator's trim or a mirror has set aside, and an administrator can restore.
 //!
-//! Owns: the list, and the name and the denials of a restored topic. Must not know: when kept data ends.
+//! Owns: the list, and the name of a restored topic. Must not know: when kept data ends.
 
 mod trimmed;
 
 use super::links::ask_logs;
 use super::listing::{Key, Row, Selector};
 use super::loss::Loss;
-use super::{Admin, AdminError, Page, Query, Result, Scope, registry};
-use kernel::auth::{AuthDecision, Kind, Names, Rule};
+use super::{Admin, AdminError, Page, Query, Result, Scope};
 use kernel::mirror::SiteRole;
 use kernel::mirror::logs::{Answer, KEPT_MS, Kept, KeptFor, KeptRange, Request};
 use model::TopicId;
@@ -95,7 +94,6 @@ impl Admin {
             return Err(AdminError::conflict("only the home site restores a topic; run `polylog link switch` here"));
         }
         let name = new_name(&scope, &found, wish.name)?;
-        self.copy_denials(&scope, &found.row.name, &name).await?;
         let mut remaining_records = 0;
         if found.row.reason == KeptReason::Trimmed {
             remaining_records = trimmed::restore(&scope, &found.ranges, &name).await?;
@@ -123,29 +121,6 @@ impl Admin {
 
     pub async fn kept_topic_loss(&self, namespace: &str, id: &str) -> Result<Loss> {
         Ok(Loss::deleting(find(&self.enter_links(namespace)?, id).await?.row.records.unwrap_or(0)))
-    }
-
-    /// Rules go by names. Under a new name, a user with a wildcard grant would read what a rule has denied so far.
-    async fn copy_denials(&self, scope: &Scope, former: &str, name: &str) -> Result<()> {
-        let access = scope.catalog().access.clone();
-        let mut changes = Vec::new();
-        for rule in access.rules(scope.ctx.namespace) {
-            let covers = |name: &str| match &rule.names {
-                Names::Any => true,
-                Names::Literal(topic) | Names::Keys { topic, .. } => **topic == *name,
-                Names::Prefix(prefix) => name.starts_with(&**prefix),
-            };
-            if rule.kind != Kind::Topic || rule.verdict == AuthDecision::Allow || !covers(former) || covers(name) {
-                continue;
-            }
-            let names = match &rule.names {
-                Names::Keys { filter, .. } => Names::Keys { topic: name.into(), filter: filter.clone() },
-                _ if rule.verdict == AuthDecision::DenyByDefault => Names::Prefix(name.into()),
-                _ => Names::Literal(name.into()),
-            };
-            changes.push(Rule { names, ..Rule::clone(rule) }.put(scope.ctx.namespace));
-        }
-        if changes.is_empty() { Ok(()) } else { registry::change_as(self, Vec::new(), changes).await.map(drop) }
     }
 }
 

@@ -25,8 +25,8 @@ pub(super) async fn restore(scope: &Scope, ranges: &[KeptRange], name: &str) -> 
     let source = find(topic).ok_or_else(|| AdminError::conflict("the trimmed topic is deleted; restore it first"))?;
     if find(id).is_none() {
         let partition_count = source.partitions.len() as u32;
-        let put =
-            Request::PutTopic { topic: id, name: name.into(), partition_count, settings: source.settings.clone() };
+        let settings = source.settings.with_sources([&*source.name]);
+        let put = Request::PutTopic { topic: id, name: name.into(), partition_count, settings };
         ask_logs(scope, scope.shard(), put).await?;
     }
     // In a cluster, this node's catalog may not show the new topic yet.
