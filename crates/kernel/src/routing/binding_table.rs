@@ -101,9 +101,13 @@ impl BindingTable {
 
     /// The bindings that lead to `destination`.
     pub(super) fn leading_to(&self, destination: Destination) -> Vec<Arc<Binding>> {
+        self.bindings_to(destination).cloned().collect()
+    }
+
+    pub(super) fn bindings_to(&self, destination: Destination) -> impl Iterator<Item = &Arc<Binding>> {
         let from = (destination, Arc::<[u8]>::default());
-        let rows = self.bindings.range(from..).take_while(|((to, _), _)| *to == destination);
-        rows.flat_map(|(_, row)| row.iter().cloned()).collect()
+        let rows = self.bindings.range(from..).take_while(move |((to, _), _)| *to == destination);
+        rows.flat_map(|(_, row)| row.iter())
     }
 
     /// Adds a binding, which must not exist yet.

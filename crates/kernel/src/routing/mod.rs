@@ -288,11 +288,16 @@ impl Router {
 
     /// The bindings that lead to a destination, by source, then key.
     pub fn leading_to(&self, destination: Destination) -> Vec<Arc<Binding>> {
-        let sources = self.sources(destination).into_iter();
-        sources
-            .filter_map(|source| self.topics.get(&source))
-            .flat_map(|binding_table| binding_table.leading_to(destination))
-            .collect()
+        self.bindings_to(destination).cloned().collect()
+    }
+
+    /// Like [`Router::leading_to`], for a caller that may stop early.
+    pub(crate) fn bindings_to(&self, destination: Destination) -> impl Iterator<Item = &Arc<Binding>> {
+        self.into
+            .range((destination, TopicId([0; 16]))..)
+            .take_while(move |((to, _), _)| *to == destination)
+            .filter_map(|((_, source), _)| self.topics.get(source))
+            .flat_map(move |binding_table| binding_table.bindings_to(destination))
     }
 
     /// Adds a topic or updates its alternate. Changing the kind drops the topic's bindings.

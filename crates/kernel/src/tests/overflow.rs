@@ -123,3 +123,17 @@ fn another_shard_refuses_for_as_long_as_the_full_queue_is_bound() {
         assert!(!is_refused(&mut system, 1), "after {delay_ms} ms");
     }
 }
+
+#[test]
+fn another_shard_refuses_until_the_last_full_queue_has_capacity() {
+    let mut system = bound(Lifetime::Durable, Overflow::Reject);
+    let ledger = Arc::new(Settings { records_max: Some(1), overflow: Overflow::Reject, ..Settings::default() });
+    let second = queue("p", QueueSettings { ledger, ..QueueSettings::default() });
+    system.call_all([second, Command::Bind(binding("t", "p"))]);
+    assert!(!is_refused(&mut system, 1));
+    for queue in ["q", "p"] {
+        assert!(is_refused(&mut system, 1), "{queue} is still full");
+        system.call_all([Command::Take { queue: queue.into(), no_ack: true }]);
+    }
+    assert!(!is_refused(&mut system, 1));
+}

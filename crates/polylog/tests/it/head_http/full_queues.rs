@@ -72,3 +72,27 @@ fn a_full_queue_refuses_writers_only_if_the_author_of_its_binding_may_configure_
     let node = Node::start(&dir.data());
     assert_eq!(administer(&node, "GET /v1/queues/q")["ready"], 1 + WRITERS.len());
 }
+
+#[test]
+fn a_reader_cannot_widen_the_refusal_of_an_administrators_binding() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    add_ann(&node);
+    for request in [
+        r#"PUT /v1/permissions/ann {"configure":"^[qx]$","write":"^[qx]$","read":".*"}"#,
+        "PUT /v1/topics/t {}",
+        r#"PUT /v1/routes/x {"type":"fanout"}"#,
+        r#"PUT /v1/queues/q {"arguments":{"x-max-length":0,"x-overflow":"reject-publish"}}"#,
+        r#"POST /v1/routes/t/bindings {"destination":"x","destination_type":"route","key":"rare"}"#,
+    ] {
+        administer(&node, request);
+    }
+    let mut ann = AmqpClient::open(node.amqp(), "ann", "secret").0;
+    ann.ask(1, ChannelOpen::default());
+    for source in ["x", "t"] {
+        let [queue, exchange, routing_key] = ["q", source, "#"].map(|text| text.try_into().unwrap());
+        ann.ask(1, QueueBind { queue, exchange, routing_key, ..QueueBind::default() });
+        assert!(is_accepted(&node, "POST /topics/t x"), "bound to {source}");
+    }
+    assert_eq!(administer(&node, "GET /v1/queues/q")["ready"], 1);
+}

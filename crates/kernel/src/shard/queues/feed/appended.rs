@@ -43,6 +43,7 @@ use model::format::Format;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, NamespaceId, Now, Offset, PartitionId, ShardId, TopicId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The header that overrides the record's key as its routing key.
@@ -95,6 +96,15 @@ enum FeedError {
 }
 
 impl Feed {
+    /// The queues of this shard that get the records with a delivery guarantee.
+    fn destinations(&self) -> impl Iterator<Item = PartitionId> {
+        let lists = match self {
+            Feed::Copies(copies, conversions) => [&copies[..], &conversions.copies[..]],
+            Feed::ToHomeShard(..) => [&[][..]; 2],
+        };
+        lists.into_iter().flat_map(destinations)
+    }
+
     fn nothing() -> Feed {
         Feed::Copies(Vec::new(), Conversions::default())
     }
@@ -213,10 +223,13 @@ impl QueueOps<'_> {
             return false;
         }
         self.log_feed(now, &feed, PAIR_BYTES, mark);
-        if let Some(queue) = self.refusing_queue(namespace, name, &feed)
-            && let Some(topic) = self.journal.state().topics.catalog.named(namespace, name)
+        if self.has_refusing_queues()
+            && let Some(topic) = self.journal.state().topics.catalog.named(namespace, name).map(|topic| topic.id)
         {
-            self.announce_full(queue, topic.id);
+            let mut queues = BTreeSet::from_iter(feed.destinations()).into_iter();
+            while let Some(queue) = self.find_refusing(namespace, name, &mut queues) {
+                self.announce_full(queue, topic);
+            }
         }
         true
     }
@@ -286,16 +299,10 @@ impl QueueOps<'_> {
         let Some(hosted) = self.journal.state().partitions.get(partition).map(|found| found.hosted.clone()) else {
             return Ok(());
         };
-        match self.refusing_queue(hosted.namespace, &hosted.name, feed) {
+        match self.find_refusing(hosted.namespace, &hosted.name, feed.destinations()) {
             None if !self.is_refused_by_home_shard(now, hosted.topic) => Ok(()),
             queue => Err(FeedError::QueueFull(queue)),
         }
-    }
-
-    fn refusing_queue(&mut self, namespace: NamespaceId, topic: &Arc<str>, feed: &Feed) -> Option<PartitionId> {
-        let Feed::Copies(copies, conversions) = feed else { return None };
-        let queues = destinations(copies).chain(destinations(&conversions.copies));
-        self.has_refusing_queues().then(|| self.find_refusing(namespace, topic, queues))?
     }
 
     /// Logs a feed, and then lets `cause` log up to `cause_bytes`, usually the append itself. Both share one frame if

@@ -31,8 +31,10 @@ use std::sync::Arc;
 const RENEWAL_MS: u64 = 1_000;
 /// A notice ends by itself, because the queue may be deleted, or the home shard may restart and forget the notice.
 const NOTICE_MS: u64 = 3 * RENEWAL_MS;
-/// The search for a queue's bindings visits this many exchanges. A queue that is further away refuses nobody.
-const EXCHANGES_MAX: usize = 64;
+/// Each publish that reaches a full queue searches that queue's bindings. A reader could slow a topic's writers with
+/// thousands of them, so a queue whose search exceeds one of these two bounds refuses nobody.
+const BINDINGS_MAX: usize = 1_024;
+const RIGHTS_CHECKS_MAX: usize = 64;
 
 /// The response of a full queue whose overflow setting rejects records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,29 +173,44 @@ impl QueueOps<'_> {
         })
     }
 
-    /// True if bindings lead from `source` to the queue, and the author of each may configure that binding's source.
-    /// A publish to the default exchange names its queue, and so needs no binding.
+    /// True if bindings lead from `source` to the queue, and on every such path the author of each binding may
+    /// configure that binding's source. One trusted path is not enough: a reader could add a second path with a wider
+    /// key, and so refuse more writers than the first path's author has allowed.
     pub(super) fn may_refuse(&self, namespace: NamespaceId, source: &Arc<str>, queue: PartitionId) -> bool {
+        // A publish to the default exchange names its queue, and so needs no binding.
+        if source.is_empty() {
+            return true;
+        }
         let routes = &self.journal.state().routes;
+        let mut has_path = false;
+        let mut binding_count = 0;
         let mut visited = BTreeSet::new();
-        let mut pending = vec![Destination::Queue(queue)];
-        while let Some(destination) = pending.pop().filter(|_| !source.is_empty() && visited.len() < EXCHANGES_MAX) {
-            for bindings in routes.router().leading_to(destination).chunk_by(|one, next| one.source == next.source) {
-                let Some(exchange) = routes.get(bindings[0].source) else { continue };
-                let authors: BTreeSet<&str> = bindings.iter().filter_map(|binding| binding.user.as_deref()).collect();
-                if !authors.into_iter().all(|author| self.may_configure(namespace, author, exchange)) {
+        let mut pending = vec![(Destination::Queue(queue), true)];
+        while let Some((destination, is_rest_trusted)) = pending.pop() {
+            for binding in routes.router().bindings_to(destination) {
+                binding_count += 1;
+                if binding_count > BINDINGS_MAX || visited.len() > RIGHTS_CHECKS_MAX {
+                    return false;
+                }
+                let author = binding.user.as_deref();
+                if !visited.insert((binding.source, author, is_rest_trusted)) {
                     continue;
                 }
-                if exchange.name == *source {
-                    return true;
-                }
-                if visited.insert(exchange.id) {
-                    pending.push(Destination::Topic(exchange.id));
-                    pending.extend(self.log_id(namespace, &exchange.name).map(Destination::Queue));
+                let Some(exchange) = routes.get(binding.source) else { continue };
+                let is_trusted =
+                    is_rest_trusted && author.is_none_or(|author| self.may_configure(namespace, author, exchange));
+                if exchange.name != *source {
+                    pending.push((Destination::Topic(exchange.id), is_trusted));
+                    let log = self.log_id(namespace, &exchange.name);
+                    pending.extend(log.map(|log| (Destination::Queue(log), is_trusted)));
+                } else if is_trusted {
+                    has_path = true;
+                } else {
+                    return false;
                 }
             }
         }
-        source.is_empty()
+        has_path
     }
 
     fn may_configure(&self, namespace: NamespaceId, user: &str, exchange: &Exchange) -> bool {
@@ -237,6 +254,10 @@ impl QueueOps<'_> {
             }
             let Some(topic) = self.journal.state().topics.get(*id) else { return false };
             let is_full = is_full && self.may_refuse(topic.namespace, &topic.name, queue);
+            // The notice names no queue, so its withdrawal would also lift the refusal of another full queue.
+            if !is_full && self.queues.full.sent.values().any(|topics| topics.contains_key(id)) {
+                return false;
+            }
             let mut owners: BTreeSet<ShardId> = topic.partitions.iter().map(|placement| placement.shard).collect();
             owners.remove(&self.journal.config().shard);
             for shard in owners {
