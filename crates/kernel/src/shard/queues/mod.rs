@@ -121,7 +121,7 @@ pub(super) struct Queues {
     reservations: Reservations,
     /// Reusable buffer for the grants of one turn.
     granted: Vec<(Grant, FoundRecord)>,
-    full: publish::overflow::FullQueues,
+    full: publish::admission::FullQueues,
     /// Records that wait to be dead-lettered.
     leaving: DeadLetterBacklog,
     /// Publishes that full queues rejected and that must be dead-lettered.

@@ -7,8 +7,8 @@
 //! Invariant: executing the returned plans in order refuses no record. A converted copy is outside this promise.
 //! So is a volatile queue that has no memory left when its slice of a wide copy arrives.
 
+use super::admission::{Admission, RoutedBy};
 use super::intake::{Plan, QUEUED_BYTES_MAX};
-use super::overflow::{Admission, RoutedBy};
 use crate::api::check::Rejection;
 use crate::api::command::Ctx;
 use crate::api::queue::{FailedRoute, QueueError, Route, RouteFailure, VOLATILE_FROM};

@@ -8,8 +8,8 @@
 //! - If no publisher can be told, as for a dead letter, the record is left out of the checked topic alone, which counts
 //!   a drop (`without_invalid`).
 
+use super::admission::RoutedBy;
 use super::copies::{Conversions, Passing, QueueCopy, Validation};
-use super::overflow::RoutedBy;
 use crate::api::check::{self, Rejection, VALIDATION, VIOLATIONS_MAX, ValidationRequest, ValidationResult, Violation};
 use crate::api::command::{Command, Ctx, Publish};
 use crate::api::error::PublishError;

@@ -15,9 +15,9 @@
 //!
 //! Bound: `CONVERTED_BYTES_MAX` for a publish or fed batch. A larger publish is refused. Other paths count drops.
 
+use super::admission::WhenFull;
 use super::checks::log_violation;
 use super::copies::{CONVERTED_BYTES_MAX, Conversions, Passing, QueueCopy, is_conversion};
-use super::overflow::WhenFull;
 use crate::api::account::Account;
 use crate::api::coordinator::{Converted, Converter, Unconverted};
 use crate::api::provenance::Provenance;

@@ -38,8 +38,8 @@
 //! short-delay publishes are rejected and interval queues wait; `held` itself never waits. Only disk space limits
 //! interval queues.
 
+use super::admission::WhenFull;
 use super::intake::QueueBatch;
-use super::overflow::WhenFull;
 use crate::api::account::Account;
 use crate::api::command::Ctx;
 use crate::api::coordinator::KvPair;

@@ -17,9 +17,9 @@
 //! Bound: an eighth of the tail limit. Connections pause, and dead letters wait.
 //! At the bound, the shard stops yielding.
 
+use super::admission::WhenFull;
 use super::copies::ChosenPartition;
 use super::intake::{OUTCOME_BYTES, Plan, QUEUED_BYTES_MAX, QueueBatch};
-use super::overflow::WhenFull;
 use super::shedding::Intake;
 use crate::api::command::Ctx;
 use crate::api::config::ShardConfig;

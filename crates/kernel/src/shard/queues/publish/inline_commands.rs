@@ -6,9 +6,9 @@
 //! An inline command takes the same path and passes the same permission checks as a client's command. An inline command
 //! never waits, because its frame is open: the coordinator gets `Overloaded` and decides whether to retry.
 
+use super::admission::RoutedBy;
 use super::all_or_none::Planned;
 use super::intake::{OUTCOME_BYTES, Plan};
-use super::overflow::RoutedBy;
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::DECISION_BYTES_MAX;
 use crate::api::error::Full;

@@ -7,9 +7,9 @@
 //! Publishes to queues pass the same admission control (`limits/backpressure/`) as log publishes and wait when the tail
 //! is full. A publish to volatile queues alone waits only behind its own sender, and a full disk does not refuse it.
 
+use super::admission::{Admission, RoutedBy, WhenFull};
 use super::copies::{CONVERTED_BYTES_MAX, ChosenPartition, Conversions, Passing, QueueCopy};
 use super::delays::DelayTarget;
-use super::overflow::{Admission, RoutedBy, WhenFull};
 use super::shedding::Intake;
 use crate::api::command::{Ctx, Origin};
 use crate::api::provenance;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The way of a published record into its queues: routing, validation, delays and fan-out. Start with `intake.rs`.
 
+pub(super) mod admission;
 pub(super) mod all_or_none;
 pub(super) mod checks;
 pub(super) mod conversions;
@@ -11,6 +12,6 @@ pub(super) mod fanout;
 pub(super) mod inline_commands;
 pub(super) mod intake;
 pub(super) mod logs;
-pub(super) mod overflow;
+mod overflow;
 pub(super) mod shedding;
 pub(super) mod waits;

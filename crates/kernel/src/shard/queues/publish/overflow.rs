@@ -6,7 +6,7 @@
 //!
 //! Such a queue promises to lose nothing that the broker has acknowledged. So the queue can refuse a record only while
 //! the writer still waits for its reply. Every later arrival, such as a due record, a dead letter or a committed
-//! transaction, waits in the queue beyond the limit. Each append names its case with [`WhenFull`].
+//! transaction, waits in the queue beyond the limit. Each append names its case with `WhenFull`.
 //!
 //! Binding a queue to a topic needs only the right to read that topic, and a reader must not be able to stop the
 //! writers. A queue therefore refuses a topic's writers only if the author of its binding may configure the topic.
@@ -14,7 +14,8 @@
 //! Bounds: the records beyond a limit count as stored bytes of their namespace, or as memory of volatile queues.
 //! Source: `docs/user/dropped-messages.md`, "Refuse messages instead of dropping them".
 
-use super::copies::{Conversions, QueueCopy};
+use super::admission::{Admission, RoutedBy, destinations};
+use super::copies::Conversions;
 use crate::api::effect::{Effect, ShardMessage};
 use crate::api::queue::{Exchange, Promise, Route};
 use crate::auth::{Action, Resource};
@@ -24,7 +25,7 @@ use crate::shard::queues::{QueueOps, Queues};
 use crate::telemetry::drops::DropReason;
 use model::format::Format;
 use model::{Lsn, NamespaceId, Now, PartitionId, ShardId, TopicId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The home shard repeats its notice about a full queue at this interval.
@@ -36,52 +37,6 @@ const NOTICE_MS: u64 = 3 * RENEWAL_MS;
 const BINDINGS_MAX: usize = 1_024;
 const RIGHTS_CHECKS_MAX: usize = 64;
 
-/// The response of a full queue whose overflow setting rejects records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::shard::queues) enum WhenFull {
-    /// The queue dispatches to its consumers, and rejects the records that still do not fit. The caller must tell the
-    /// publisher.
-    DispatchFirst,
-    /// The same without the dispatch, which would log entries that the caller's frame has no space for.
-    Reject,
-    /// The queue takes the records beyond its limit, because their writer gets or has got an acknowledgement.
-    Exceed,
-}
-
-/// The command that carries a routed publish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RoutedBy {
-    Publish,
-    Commit,
-    InlineCommand,
-}
-
-/// The effect of the length limits on one routed publish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
-    /// Each queue rejects the records that do not fit, and the other queues keep theirs, as in RabbitMQ.
-    ByRecord,
-    /// Every destination takes all records.
-    Whole,
-    /// Nothing is stored.
-    Refused,
-}
-
-/// The notices about full queues that are bound to spread topics. All are volatile.
-#[derive(Debug, Default)]
-pub(in crate::shard::queues) struct FullQueues {
-    /// On the home shard: each full queue with its topics, and the monotonic time of each topic's next notice.
-    sent: BTreeMap<PartitionId, BTreeMap<TopicId, u64>>,
-    /// On a partition's owner: the topics that refuse their writers, each until a monotonic time.
-    received: BTreeMap<TopicId, u64>,
-}
-
-impl FullQueues {
-    pub(in crate::shard::queues) fn forget(&mut self, queue: PartitionId) {
-        self.sent.remove(&queue);
-    }
-}
-
 impl Queues {
     /// Handles [`ShardMessage::QueueFull`].
     pub(in crate::shard) fn handle_queue_full(&mut self, now: Now, topic: TopicId, is_full: bool) {
@@ -92,11 +47,6 @@ impl Queues {
             received.retain(|_, until_us| now.mono_us < *until_us);
         }
     }
-}
-
-/// The destinations of all copies that have a delivery guarantee.
-pub(in crate::shard::queues) fn destinations(copies: &[QueueCopy]) -> impl Iterator<Item = PartitionId> {
-    copies.iter().filter(|copy| !copy.is_best_effort).flat_map(|copy| &copy.queues).copied()
 }
 
 impl QueueOps<'_> {
