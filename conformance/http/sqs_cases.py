@@ -418,6 +418,8 @@ def revoked_author(fixture):
     fixture.broker.add_user(name)
     Queue(fixture.sqs(name), queue.url).set_queue_attributes(Attributes={"RedrivePolicy": redrive_to(loot, 1)})
     fixture.broker.operate("PUT", f"permissions/{name}", {"configure": "", "write": "-loot$", "read": "-loot$"})
+    # An administrator's tool sends the policy again, which must not change the author.
+    queue.set_queue_attributes(Attributes={"RedrivePolicy": redrive_to(loot, 1), "DelaySeconds": "0"})
     queue.send("one")
     queue.take(VisibilityTimeout=0)
     queue.await_counts(1, 0, 0)

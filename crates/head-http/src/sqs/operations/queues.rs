@@ -34,7 +34,8 @@ impl Service {
         if !ctx.may(Resource::Queue { namespace: ctx.namespace, name: &name }, Action::Create) {
             return Err(Code::AccessDenied.because(format!("The user may not create the queue {name}.")));
         }
-        self.check_redrive(&name, &mut wanted, &given).await?;
+        wanted.set_redrive_author(ctx.user().map(|user| &**user));
+        self.check_redrive(&name, &wanted, &given).await?;
         let settings = Some(self.settings(&name, None, &wanted)?);
         // Only a policy gives a new queue a dead-letter exchange.
         let declare = DeclareQueue { name: name.as_str().into(), settings, by_policy: true };
@@ -119,12 +120,18 @@ impl Service {
             let name = stats.queue.name.clone();
             let seen = stats.queue.settings.clone();
             let delay_s = attributes.number(&attributes::DELAY_S);
+            let target = attributes.redrive_policy().map(|policy| policy.target);
             edit(&mut attributes)?;
+            // Tools send all attributes again to change one. That must not lend an administrator's rights to a policy
+            // that has stopped because its author has lost the queue.
+            if attributes.redrive_policy().map(|policy| policy.target) != target {
+                attributes.set_redrive_author(self.call.ctx.user().map(|user| &**user));
+            }
             if attributes.is_fifo() && stats.delayed > 0 && attributes.number(&attributes::DELAY_S) < delay_s {
                 let why = "New messages would overtake the delayed messages. Lower DelaySeconds once none is delayed.";
                 return Err(Code::InvalidAttributeValue.because(why));
             }
-            self.check_redrive(&name, &mut attributes, given).await?;
+            self.check_redrive(&name, &attributes, given).await?;
             let settings = self.settings(&name, Some(&seen), &attributes)?;
             if self.count_done(Command::AlterQueue(Alter { name: name.clone(), seen, settings })).await? > 0 {
                 self.call.ctx.audit(format_args!("queue {name}"), format_args!("{noun} changed"));
@@ -134,11 +141,8 @@ impl Service {
         Err(Code::RequestThrottled.because("Other requests keep changing the queue."))
     }
 
-    /// Checks a redrive policy among the `given` attributes, and notes its author. Such a policy reads and writes.
-    async fn check_redrive(&self, name: &str, attributes: &mut Attributes, given: &Texts) -> Outcome<()> {
-        if given.contains_key(REDRIVE_POLICY) {
-            attributes.set_redrive_author(self.call.ctx.user().map(|user| &**user));
-        }
+    /// Checks a redrive policy among the `given` attributes. Such a policy reads and writes.
+    async fn check_redrive(&self, name: &str, attributes: &Attributes, given: &Texts) -> Outcome<()> {
         let Some((text, policy)) = given.get(REDRIVE_POLICY).zip(attributes.redrive_policy()) else { return Ok(()) };
         require(&self.call.ctx, name, Use::Receive)?;
         require(&self.call.ctx, &policy.target, Use::Send)?;
