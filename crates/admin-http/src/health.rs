@@ -7,15 +7,25 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use node::settings::StorageMode;
 use ops::health::Phase;
+use std::time::Duration;
+
+/// A home site that starts waits this long for its mirrors. A dial takes 10 s at most, and the pause after it 5 s.
+const MIRROR_WAIT: Duration = Duration::from_secs(30);
 
 /// With a `namespace`, only that namespace's home site is ready. A missing namespace gets the answer of a mirror.
-pub fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
+pub async fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
     let phase = pages.health.phase();
     if let (Phase::Ready, Some(name), Some(node)) = (&phase, namespace, pages.node.get()) {
         let catalog = node.catalog.load();
         if catalog.access.namespace(name).is_none_or(|found| catalog.site_role(found.id).refusal().is_some()) {
             return (StatusCode::SERVICE_UNAVAILABLE, "elsewhere: the vhost is not at home here\n").into_response();
         }
+    }
+    if let (Phase::Ready, Some(name)) = (&phase, namespace)
+        && may_be_deposed(pages, name).await
+    {
+        let text = format!("waiting: a mirror may have been promoted; this site waits {MIRROR_WAIT:?} for its word\n");
+        return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     }
     if phase == Phase::Ready && about::is_disk_full(pages) {
         // The status stays 200, because a load balancer must still send the consumers that free the disk.
@@ -48,4 +58,15 @@ pub fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
     }
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{phase}\n")).into_response()
+}
+
+/// True shortly after a start, until every mirror has confirmed that this site is still home.
+async fn may_be_deposed(pages: &Pages, name: &str) -> bool {
+    let Some(host) = pages.host.get() else { return true };
+    let catalog = host.catalog();
+    let since_ms = catalog.access.namespace(name).map_or(0, |found| catalog.site_status_since_ms(found.id));
+    // A switch or a promotion since the start is news enough.
+    (1..pages.about.started_at_ms).contains(&since_ms)
+        && pages.serving_since.get().is_none_or(|since| since.elapsed() < MIRROR_WAIT)
+        && ops::admin::links::awaits_mirror(host, name).await.unwrap_or(true)
 }

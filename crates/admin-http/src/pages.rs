@@ -62,6 +62,7 @@ pub struct Pages {
     pub host: OnceLock<Arc<dyn Host>>,
     /// Set once clients can connect.
     pub listeners: OnceLock<Vec<ListenerShape>>,
+    pub serving_since: OnceLock<Instant>,
     /// The addresses that serve these pages without TLS.
     pub plain_http: Mutex<Vec<SocketAddr>>,
     turns: Turns,
@@ -86,6 +87,7 @@ impl Pages {
             node_id: OnceLock::new(),
             host: OnceLock::new(),
             listeners: OnceLock::new(),
+            serving_since: OnceLock::new(),
             plain_http: Mutex::default(),
             turns: Turns::default(),
         }

@@ -157,6 +157,7 @@ impl Server {
     /// Reports the listeners of the protocols, once clients can connect.
     pub fn show_listeners(&self, listeners: Vec<ListenerShape>) {
         self.pages.listeners.get_or_init(|| listeners);
+        self.pages.serving_since.get_or_init(std::time::Instant::now);
     }
 
     fn serve(&self, address: SocketAddr, proxies: &Proxies, tls: Option<Offer>) -> Result<SocketAddr, String> {

@@ -82,7 +82,8 @@ impl Broker {
         let system = self.ctx.as_system();
         for one in offsets {
             if let Some(stored) = catalog.by_id(&system, TopicId(one.topic_id)) {
-                track(&one.group, &stored.name, one.queue, Position { consumed: one.offset, ..Position::default() });
+                let consumed = catalog.gaps_at(stored, one.queue).skip(one.offset);
+                track(&one.group, &stored.name, one.queue, Position { consumed, ..Position::default() });
             }
         }
         let ledgers = self.ledgers(group, 0).await?;
@@ -134,7 +135,8 @@ impl Broker {
         let committed = self.committed(group, topic, queue).await?;
         // Unchecked: `committed` has asked about the group, and the caller about the topic.
         let ledgers = self.as_system().manage_on(at.shard, Some(group), Some(at.partition), DESCRIBE).await?;
-        Ok(committed.max(ledgers.first().map(|ledger| ledger.floor.0)))
+        let offset = committed.max(ledgers.first().map(|ledger| ledger.floor.0));
+        Ok(offset.map(|offset| self.catalog().gaps_at(&topic.stored, queue).skip(offset)))
     }
 
     /// Moves the group to these (queue, offset) pairs. Leases end, and connected consumers follow.

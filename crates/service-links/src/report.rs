@@ -28,7 +28,7 @@ pub enum State {
     Paused,
     /// The link does not work, and tries again by itself. The error says why.
     Broken,
-    /// Both sites believe that they are primary. An operator must choose.
+    /// Both sites believe that they are primary, or the primary has gone back in time. An operator must choose.
     Split,
     /// The import has been cut over, and copies late records until its deletion.
     Finished,

@@ -17,6 +17,7 @@ use kernel::api::live_state::HandoverState;
 use kernel::auth::CopyOf;
 use kernel::{Command, Ctx};
 use model::NamespaceId;
+use model::TopicId;
 use std::collections::BTreeMap;
 
 /// This coordinator's number within a shard. Part of the on-disk format.
@@ -132,6 +133,37 @@ impl StateStore for Registry {
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
         Key::decode(key).is_some()
+    }
+
+    fn definition_name(&self, key: &[u8]) -> Option<String> {
+        match Key::decode(key)?.1 {
+            Key::Counters => None,
+            Key::Schema(id) => Some(format!("schema {id}")),
+            Key::Version(subject, version) => Some(format!("version {version} of subject {subject}")),
+            Key::Settings(subject) => Some(format!("the settings of subject {subject:?}")),
+        }
+    }
+
+    /// A forced promotion skips the ids of lost schemas. A primary that has stayed after a split has skipped none.
+    fn restored(
+        &self,
+        key: Bytes,
+        value: Bytes,
+        _: &dyn Fn(TopicId) -> Option<TopicId>,
+    ) -> Result<Vec<KvPair>, String> {
+        let (namespace, decoded) = Key::decode(&key).ok_or("the key is malformed")?;
+        let space = self.spaces.get(&namespace);
+        let fits = match decoded {
+            Key::Schema(id) => space.is_some_and(|space| id <= space.counters.last_id),
+            Key::Version(..) => serde_json::from_slice::<state::Entry>(&value)
+                .is_ok_and(|entry| space.is_some_and(|space| space.schemas.contains_key(&entry.id))),
+            Key::Counters | Key::Settings(_) => true,
+        };
+        if fits {
+            Ok(vec![KvPair { key, value: Some(value) }])
+        } else {
+            Err("this site has not reserved the schema's id; register it again".to_owned())
+        }
     }
 
     fn apply(&mut self, pair: &KvPair) {

@@ -298,6 +298,21 @@ impl StateStore for SqlJobs {
         store::knows(key, value)
     }
 
+    fn definition_name(&self, key: &[u8]) -> Option<String> {
+        store::definition_name(key)
+    }
+
+    /// A job's state names offsets of the former primary, and only a new job starts without that state.
+    fn restored(
+        &self,
+        _key: Bytes,
+        value: Bytes,
+        _: &dyn Fn(TopicId) -> Option<TopicId>,
+    ) -> Result<Vec<KvPair>, String> {
+        let fixed: Fixed = serde_json::from_slice(&value).map_err(|error| error.to_string())?;
+        Err(format!("{} must create it again. {}", fixed.owner.name, fixed.definition.statement))
+    }
+
     fn apply(&mut self, pair: &KvPair) {
         self.store.apply(pair);
     }

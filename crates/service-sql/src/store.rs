@@ -131,6 +131,11 @@ pub(crate) fn memory_bytes(key: &[u8], value: &[u8]) -> u64 {
     if key.first() == Some(&FIXED) { OBJECT_BYTES + (key.len() + value.len()) as u64 } else { 0 }
 }
 
+pub(crate) fn definition_name(key: &[u8]) -> Option<String> {
+    let (FIXED, key) = Key::decode(key)? else { return None };
+    Some(format!("SQL object {}", key.name.text))
+}
+
 /// False for a key-value pair of a newer version.
 pub(crate) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
     match Key::decode(key) {

@@ -14,6 +14,7 @@ use kernel::api::coordinator::Coordinator;
 use kernel::api::queue::{Delivery, Demand, Notice};
 use kernel::auth::Principal;
 use kernel::log::read::BlockRead;
+use kernel::mirror::ancestry::HistoryId;
 use kernel::segments::Work;
 use kernel::shard::{Loaded, OpenError, Shard, ShardConfig, ShardMessage, ShardStats};
 use kernel::{Catalog, Ctx, Effect, Reply};
@@ -67,6 +68,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Only links read histories, and only the sites of a link have a producer prefix.
+    pub fn history(&self, random: u64) -> HistoryId {
+        if self.producer_prefix == 0 { HistoryId::UNKNOWN } else { HistoryId(random) }
+    }
+
     pub fn shard_config(&self, shard: ShardId) -> ShardConfig {
         ShardConfig {
             shard,
@@ -168,6 +174,7 @@ impl DrivenShard {
         options.lent = loaded.lent_slots();
         options.may_create = may_create;
         options.nonce = rng.bits();
+        let config = ShardConfig { history: settings.history(options.nonce), ..config };
         let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
         let frames =
             cipher.open_frames(id, opened.frames).map_err(|error| StartError::Open(OpenError::Storage(error)))?;

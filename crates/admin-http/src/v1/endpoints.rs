@@ -65,7 +65,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers as long as the process runs.
     alive: GET "/healthz", Ignored, [] -> Text = Ok(Text("alive\n".into_response()));
     /// Answers 200 while the node serves clients, else 503 with the node's phase.
-    ready: GET "/readyz", Ignored, [AT_HOME] -> Text = Ok(Text(health::readyz(call.pages, call.any_namespace())));
+    ready: GET "/readyz", Ignored, [AT_HOME] -> Text =
+        Ok(Text(health::readyz(call.pages, call.any_namespace()).await));
     /// Returns the metrics in the text format of Prometheus.
     metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics::scrape(call.pages).await));
     /// Returns this document.

@@ -166,6 +166,10 @@ fn words(code: Code) -> (Words, &'static str) {
         ),
         Code::LinkProblem => (("Link in trouble", "站点链接异常"), "查看链接的状态，其中给出了错误原因和处理办法。"),
         Code::Orphans => (("Orphans", "存在孤儿消息"), "导出孤儿消息并在主站点重新发布，或将其丢弃。"),
+        Code::Unmirrored => (("No mirror", "虚拟主机没有镜像"), "在另一站点创建该虚拟主机，并为其建立镜像链接。"),
+        Code::NoStandbyAdministrator => {
+            (("Standby without an administrator", "备用站点没有管理员"), "在本站点创建一名管理员。")
+        }
         Code::PlaintextLink => {
             (("Link without TLS", "站点链接未启用 TLS"), "为对端的监听器配置证书，并让链接使用 TLS。")
         }
@@ -236,13 +240,15 @@ fn chinese_evidence(view: &View, finding: &Finding) -> String {
             format!("分区 {partition} 约有 {} 未读，而保留上限只有 {}。", size("unread_bytes"), size("retention_bytes"))
         }
         Code::PlaintextListener => "其他机器无需 TLS 即可连接，密码和消息以明文经过网络。".to_owned(),
-        Code::LinkProblem if stat("homes") > 1 => "两个站点都认为自己是主站点，且都在接受写入。".to_owned(),
+        Code::LinkProblem if stat("homes") > 1 => "两个站点都认为自己是主站点，或主站点已回退到旧数据。".to_owned(),
         Code::LinkProblem if stat("missed_records") > 0 => {
             format!("{} 条消息在传输前已被删除。", n("missed_records"))
         }
         Code::LinkProblem if stat("broken_s") > 0 => format!("链接已中断 {} 秒。", n("broken_s")),
         Code::LinkProblem => format!("目标端落后源端 {} 秒。", n("lag_s")),
         Code::Orphans => format!("最多 {} 条消息只保存在本站点。", n("records")),
+        Code::Unmirrored => "本站点使用了镜像，但没有镜像覆盖该虚拟主机。".to_owned(),
+        Code::NoStandbyAdministrator => "镜像不复制管理员，因此没有管理员能从其他机器登录本站点。".to_owned(),
         Code::PlaintextLink => "链接的密码和消息以明文经过网络。".to_owned(),
         Code::WeakLog if stat("failing") == 0 => "最新的消息只在一个日志存储中保存了一份。".to_owned(),
         Code::WeakLog => format!("{} 个日志存储中，本节点有 {} 个无法使用。", n("stores"), n("failing")),

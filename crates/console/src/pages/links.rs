@@ -101,7 +101,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 
 fn badge(view: &View, state: LinkState) -> Markup {
     let (tone, word) = match state {
-        LinkState::Split => (Tone::Bad, ("Two homes", "出现两个主站点")),
+        LinkState::Split => (Tone::Bad, ("Diverged", "站点已分叉")),
         LinkState::Broken => (Tone::Bad, ("Broken", "已中断")),
         LinkState::Connecting => (Tone::Idle, ("Connecting", "连接中")),
         LinkState::CatchingUp => (Tone::Warn, ("Catching up", "追赶中")),
@@ -164,7 +164,7 @@ fn notices(view: &View, it: &Link) -> Markup {
         "有 {missed} 条消息在传输之前已被保留策略删除。"
     );
     let problem = match it.state {
-        LinkState::Split => ("Both sites accept writes. Choose one home:", "两个站点都在接受写入，请选定一个主站点："),
+        LinkState::Split => ("The sites have diverged. Choose one home:", "两个站点已分叉，请选定一个主站点："),
         _ => ("The link does not work, and keeps trying:", "链接不可用，正在重试："),
     };
     let clear =

@@ -343,6 +343,10 @@ impl StateStore for Configs {
         Mirroring::Namespace { at: 0 }
     }
 
+    fn definition_name(&self, key: &[u8]) -> Option<String> {
+        read_key(key).map(|(_, _, name)| format!("the Kafka settings of {name:?}"))
+    }
+
     fn held_bytes(&self) -> u64 {
         self.bytes as u64 * SPREAD
     }

@@ -149,7 +149,8 @@ impl Group {
     }
 
     /// Fills in the coordinator's offsets.
-    fn fill(&mut self, task: &VerbTask, fetched: FetchedOffsets) {
+    fn fill(&mut self, task: &VerbTask, mut fetched: FetchedOffsets) {
+        skip_gaps(task, &mut fetched);
         match &self.wanted {
             TopicSelection::All => {
                 let catalog = task.catalog();
@@ -202,6 +203,19 @@ impl RequestedTopic {
             error_code,
         };
         self.partitions.iter().map(partition).collect()
+    }
+}
+
+/// A group that had read everything before a forced promotion stands at the start of the gap. Tools subtract the commit
+/// from the end offset, and would show the whole gap as lag.
+fn skip_gaps(task: &VerbTask, fetched: &mut FetchedOffsets) {
+    let catalog = task.catalog();
+    let who = task.who();
+    for topic in &mut fetched.topics {
+        let Some(found) = catalog.by_id(&who, TopicId(topic.topic_id)) else { continue };
+        for commit in topic.partitions.iter_mut().filter(|commit| commit.offset >= 0) {
+            commit.offset = catalog.gaps_at(found, commit.partition as u32).skip(commit.offset as u64) as i64;
+        }
     }
 }
 

@@ -449,6 +449,17 @@ impl StateStore for Sessions {
         matches!(key.first(), Some(pairs::SESSION..=pairs::PRESENCE))
     }
 
+    fn definition_name(&self, key: &[u8]) -> Option<String> {
+        let kind = match *key.first()? {
+            pairs::SESSION => "session",
+            pairs::SUBSCRIPTION => "subscription",
+            pairs::SHARE => "shared subscription",
+            _ => return None,
+        };
+        let name = String::from_utf8_lossy(key.get(1 + size_of::<u64>()..)?).replace(char::is_control, "");
+        Some(format!("MQTT {kind} {name}"))
+    }
+
     fn apply(&mut self, pair: &KvPair) {
         self.store.set(Table::Durable, &pair.key, pair.value.as_deref());
     }

@@ -360,6 +360,16 @@ impl StateStore for Registry {
         pairs::Kind::ALL.iter().any(|kind| key.first() == Some(&(*kind as u8)))
     }
 
+    fn definition_name(&self, key: &[u8]) -> Option<String> {
+        let kind = match pairs::Kind::ALL.into_iter().find(|kind| key.first() == Some(&(*kind as u8)))? {
+            pairs::Kind::Group => "group",
+            pairs::Kind::Tunable | pairs::Kind::Value => "setting",
+            pairs::Kind::Offset | pairs::Kind::Terms | pairs::Kind::Half => return None,
+        };
+        let name = key.get(1 + size_of::<u64>()..)?.split(|byte| *byte == 0).next()?;
+        Some(format!("RocketMQ {kind} {}", String::from_utf8_lossy(name)))
+    }
+
     fn apply(&mut self, pair: &KvPair) {
         self.index_half(pair);
         self.pairs.apply(pair);

@@ -14,6 +14,7 @@
 //! | `topics.rs` | the local topic of each source topic, and the cut-over |
 //! | `records.rs`, `batches.rs` | reading and storing records |
 //! | `positions.rs` | the groups' positions |
+//! | `history.rs` | whether the source has gone back in time |
 //! | `status.rs` | lag, and the report |
 //!
 //! Owns: the order of these steps. Must not know: the source's protocol.
@@ -25,6 +26,7 @@
 //! 4. A fault of one topic, lane or group stops nothing else, but the fault holds a planned cut-over back.
 
 pub mod batches;
+mod history;
 mod positions;
 mod records;
 pub mod source;
@@ -101,6 +103,10 @@ struct Import<D> {
     /// The topics of the last inventory that have no progress entry, each with the reason.
     refused: BTreeMap<String, String>,
     groups: positions::Groups,
+    /// By [`history::key`].
+    last_records: BTreeMap<String, history::LastRecord>,
+    /// The progress entries that the end of this round stores.
+    unsaved: Vec<(String, Option<String>)>,
     /// Every progress entry has its cuts.
     is_cut_over: bool,
     /// Every topic with cuts is writable.
@@ -159,6 +165,8 @@ impl<D: Dialect> Import<D> {
             topics: topics::read_progress(&progress)?,
             refused: BTreeMap::new(),
             groups: positions::Groups::read_progress(&progress)?,
+            last_records: progress_under(&progress, history::PREFIX)?,
+            unsaved: Vec::new(),
             is_cut_over: progress.contains_key(topics::CUT_KEY),
             is_promoted: false,
             report: None,

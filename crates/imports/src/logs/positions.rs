@@ -68,6 +68,9 @@ impl<D: Dialect> Import<D> {
                 continue;
             };
             for (index, lane) in followed.progress.lanes.iter().enumerate().take(topic.partitions.len()) {
+                if self.unverified(name, index).is_some() {
+                    continue;
+                }
                 places
                     .extend(followed.mirrored_end(index).map(|end| ((name, lane), (topic.clone(), index as u32, end))));
             }

@@ -5,14 +5,16 @@
 //! Bounds: one read is in memory, with [`WAVE_COMMANDS_MAX`] of its lanes in flight. The next read waits for both.
 
 use super::batches::dense;
+use super::history::{self, LastRecord};
 use super::source::{Backlog, Page, Remote, Source, SourceTopic, Wanted};
 use super::topics::{TopicProgress, answer, new_id};
-use super::{Dialect, Import, ROUND_WAIT, THREAD_FAILED, unexpected};
+use super::{Dialect, Import, ROUND_WAIT, THREAD_FAILED, progress_entry, unexpected};
 use bytes::Bytes;
 use kernel::api::command::{DeclareTopic, Describe};
 use kernel::api::error::DeclareError;
 use kernel::api::lease::{LedgerAction, Manage, Start};
 use kernel::catalog::Placement;
+use kernel::mirror::ancestry::HistoryId;
 use kernel::mirror::{self, copies, logs};
 use kernel::{Command, Reply};
 use model::batch::Header;
@@ -46,6 +48,8 @@ pub struct Cursor {
     pub error: Option<String>,
     /// The source no longer offers this lane.
     pub is_retired: bool,
+    /// The source has shown the lane's last imported record since the start, and since the last error.
+    pub is_verified: bool,
     due: Instant,
 }
 
@@ -66,7 +70,18 @@ struct Step {
 impl Cursor {
     fn at(next: u64, copied: u64) -> Cursor {
         let due = Instant::now();
-        Cursor { next, start: 0, end: None, goal: None, copied, level_ms: None, error: None, is_retired: false, due }
+        Cursor {
+            next,
+            start: 0,
+            end: None,
+            goal: None,
+            copied,
+            level_ms: None,
+            error: None,
+            is_retired: false,
+            is_verified: false,
+            due,
+        }
     }
 
     pub fn lag_records(&self) -> u64 {
@@ -74,6 +89,7 @@ impl Cursor {
     }
 
     fn fail(&mut self, why: String) {
+        self.is_verified = false;
         (self.error, self.due) = (Some(why), Instant::now() + RETRY_PAUSE);
     }
 }
@@ -102,6 +118,15 @@ impl<D: Dialect> Import<D> {
         while lanes.peek().is_some() {
             let mut wave = Vec::new();
             for ((wanted, index), page) in lanes.by_ref().take(WAVE_COMMANDS_MAX) {
+                if let (Ok(page), Some(last)) = (&page, self.unverified(&wanted.topic.name, index)) {
+                    let cursor = self.cursor(&wanted.topic.name, index);
+                    match last.verify(page, cursor.next) {
+                        // A read that is full of other lanes brings nothing for this one.
+                        Ok(()) => cursor.is_verified = page.next > wanted.offset,
+                        Err(why) => cursor.fail(why),
+                    }
+                    continue;
+                }
                 let sent = match page {
                     Ok(page) => self.send(&wanted.topic, index, page).await,
                     Err(why) => Err(why),
@@ -119,7 +144,15 @@ impl<D: Dialect> Import<D> {
             }
         }
         self.local.hold(0);
-        Ok(())
+        let unsaved = std::mem::take(&mut self.unsaved);
+        if unsaved.is_empty() { Ok(()) } else { self.runner.save_progress(unsaved).await }
+    }
+
+    /// The record that the source must show before the lane and its groups go on.
+    pub(super) fn unverified(&self, topic: &str, index: usize) -> Option<LastRecord> {
+        let cursor = self.topics.get(topic)?.cursors.get(index).filter(|cursor| !cursor.is_verified)?;
+        // A local topic that an operator has deleted begins again before its last record.
+        self.last_records.get(&history::key(topic, index)).copied().filter(|last| last.offset < cursor.next)
     }
 
     /// The cursors of the lanes that have none yet.
@@ -141,7 +174,7 @@ impl<D: Dialect> Import<D> {
                 let ask = copies::Request::Positions(vec![(at.partition, copy_source(progress, index))]);
                 copied = match copy_answer(self.local.ask(at.shard, copy_command(ask)).await?)? {
                     Ok(copies::Answer::Positions(positions)) => positions.first().ok_or_else(unexpected)?.0,
-                    Ok(copies::Answer::Appended) => return Err(unexpected()),
+                    Ok(_) => return Err(unexpected()),
                     Err(error) => return Err(error.to_string()),
                 };
             }
@@ -175,7 +208,8 @@ impl<D: Dialect> Import<D> {
             let Some(topic) = &followed.source else { continue };
             for (index, (cursor, lane)) in followed.cursors.iter().zip(&followed.progress.lanes).enumerate() {
                 if cursor.due <= now && !cursor.is_retired {
-                    lanes.push((index, Wanted { topic: topic.clone(), lane: lane.clone(), offset: cursor.next }));
+                    let offset = self.unverified(&topic.name, index).map_or(cursor.next, |last| last.offset);
+                    lanes.push((index, Wanted { topic: topic.clone(), lane: lane.clone(), offset }));
                 }
             }
         }
@@ -275,7 +309,13 @@ impl<D: Dialect> Import<D> {
             let link = &self.runner.definition().name;
             tracing::warn!(link, topic = name, partition = index, from, to, "the source has deleted unread records");
         }
+        if let Some(last) = LastRecord::of(&page) {
+            let key = history::key(name, index);
+            self.unsaved.push(progress_entry(history::PREFIX, &key, &last));
+            self.last_records.insert(key, last);
+        }
         let cursor = self.cursor(name, index);
+        cursor.is_verified = true;
         (cursor.next, cursor.start, cursor.end, cursor.error) = (page.next, page.start, Some(page.end), None);
         cursor.goal = cursor.goal.or(Some(page.end)).filter(|_| was_draining);
         let newest_ms = page.batches.last().and_then(|batch| u64::try_from(Header::read(batch)?.max_timestamp_ms).ok());
@@ -355,8 +395,9 @@ fn advance(cursor: &mut Cursor, reply: Reply, next: u64, is_copy: bool) -> Resul
     }
 }
 
+/// Another broker names no history. `history.rs` compares its records instead.
 fn copy_source(progress: &TopicProgress, index: usize) -> copies::Source {
-    copies::Source { topic: TopicId(progress.id), index: index as u32 }
+    copies::Source::in_history(TopicId(progress.id), index as u32, HistoryId::UNKNOWN)
 }
 
 fn copy_command(request: copies::Request) -> Command {

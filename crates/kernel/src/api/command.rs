@@ -267,6 +267,10 @@ impl Owner {
                 | logs::Request::Append { .. }
                 | logs::Request::Orphans { .. }
                 | logs::Request::KeptRanges { .. }
+                | logs::Request::Ancestries(_)
+                | logs::Request::AlignHistories { .. }
+                | logs::Request::Position
+                | logs::Request::HasReached(_)
                 | logs::Request::DiscardTrim { .. }
                 | logs::Request::ForgetOrphans { .. } => Owner::Addressee,
                 logs::Request::SiteStatus
@@ -276,6 +280,8 @@ impl Owner {
                 | logs::Request::PromoteTopic { .. }
                 | logs::Request::Kept
                 | logs::Request::Restore { .. }
+                | logs::Request::Applied { .. }
+                | logs::Request::SetApplied { .. }
                 | logs::Request::Discard { .. } => Owner::HomeShard,
             },
             mirror::Request::State(request) => match request {
@@ -286,6 +292,9 @@ impl Owner {
                 | state::Request::Apply(_) => Owner::Addressee,
                 state::Request::ListOrphans { .. }
                 | state::Request::ReadOrphans { .. }
+                | state::Request::OrphanDefinitions { .. }
+                | state::Request::RestoreDefinition(_)
+                | state::Request::DropDefinitions
                 | state::Request::DropOrphans { .. } => Owner::HomeShard,
             },
         }

@@ -2,6 +2,7 @@
 //! The settings of a shard, fixed when the shard opens.
 
 use crate::api::check::Validator;
+use crate::mirror::ancestry::HistoryId;
 use model::ShardId;
 use model::format::FormatGate;
 use model::limits::BLOCK_BYTES;
@@ -79,6 +80,8 @@ pub struct ShardConfig {
     pub producers_max: u32,
     /// The random part of this cluster's producer ids (`catalog/meta.rs`).
     pub producer_prefix: u16,
+    /// The driver draws this number afresh for each opening. Offline tools leave it unknown.
+    pub history: HistoryId,
     /// A writer without a transaction expires after this time.
     pub transactional_id_expiry_ms: u64,
     /// Validates the records for topics with a check. Without a validator, as in offline tools, every record passes.
@@ -114,6 +117,7 @@ impl Default for ShardConfig {
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             producers_max: 1_000_000,
             producer_prefix: 0,
+            history: HistoryId::UNKNOWN,
             transactional_id_expiry_ms: 7 * 24 * 60 * 60 * 1000,
             validator: None,
         }

@@ -110,6 +110,26 @@ pub trait StateStore: Any + Send {
     fn skip_unseen(&self, _: NamespaceId) -> Vec<KvPair> {
         Vec::new()
     }
+
+    /// The kind and the name of the object that a pair defines, such as `trigger audit`. A failback keeps such a pair
+    /// as an orphan if the new primary has never had it. `None` for progress, such as a position or a counter.
+    fn definition_name(&self, _key: &[u8]) -> Option<String> {
+        None
+    }
+
+    /// The pairs with which an orphaned definition joins this site, its own pair first. `local_topic` translates the id
+    /// of a topic.
+    ///
+    /// # Errors
+    /// The reason why the definition does not fit, as a sentence for the operator.
+    fn restored(
+        &self,
+        key: Bytes,
+        value: Bytes,
+        _local_topic: &dyn Fn(TopicId) -> Option<TopicId>,
+    ) -> Result<Vec<KvPair>, String> {
+        Ok(vec![KvPair { key, value: Some(value) }])
+    }
 }
 
 /// A state store that answers requests. Requests and replies are bytes that only the coordinator and its head read.

@@ -295,10 +295,14 @@ impl Catalog {
         self.part(namespace).sites.site_status(namespace)
     }
 
+    /// The wall-clock time at which the namespace got its site status, or a little later. 0 if it never had a mirror.
+    pub fn site_status_since_ms(&self, namespace: NamespaceId) -> u64 {
+        self.part(namespace).sites.order(crate::mirror::table::Scope::of(namespace)).map_or(0, |order| order.number)
+    }
+
     /// Moves an offset inside the gap of a forced promotion to the gap's end. No record lies in between.
     pub fn past_gaps(&self, namespace: NamespaceId, partition: PartitionId, offset: Offset) -> Offset {
-        let gaps = self.part(namespace).sites.gaps(partition).iter();
-        gaps.fold(offset, |offset, gap| if (gap.from..gap.to).contains(&offset) { gap.to } else { offset })
+        Offset(self.gaps(namespace, partition).skip(offset.0))
     }
 
     /// The gaps of a partition, which counts of records and a reader's lag must leave out.

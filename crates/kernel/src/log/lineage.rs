@@ -9,11 +9,12 @@
 //! ```
 //! Two witnesses can show a divergence. A gap that only one site knows marks a forced promotion. A later leader epoch
 //! that begins before the mirror's end marks everything else, such as a source that was restored from a backup.
+//! A copied directory repeats leader epochs too, which only the histories of `mirror/ancestry.rs` reveal.
 
 use crate::format::v1::history::{EPOCHS_MAX, GAPS_MAX};
 use crate::log::partition::Partition;
 use crate::mirror::logs::{Gap, Lineage};
-use model::{LeaderEpoch, Offset, ProducerId};
+use model::{LeaderEpoch, Offset, ProducerId, ShardEpoch};
 
 /// Each term has this many leader epochs, one for each start or move of a shard.
 const EPOCHS_A_TERM: i32 = 100_000;
@@ -21,6 +22,11 @@ const EPOCHS_A_TERM: i32 = 100_000;
 /// The base of a term's leader epochs. Clients ignore a broker whose leader epoch is lower than one that they know.
 pub(crate) fn epoch_base(term: u64) -> i32 {
     term.min((i32::MAX / EPOCHS_A_TERM - 1) as u64) as i32 * EPOCHS_A_TERM
+}
+
+/// The opening of the shard in which a primary site has used this leader epoch.
+pub(crate) fn shard_epoch(epoch: LeaderEpoch) -> ShardEpoch {
+    ShardEpoch((epoch.0 % EPOCHS_A_TERM).unsigned_abs())
 }
 
 /// Describes a partition for its mirrors.

@@ -6,7 +6,9 @@
 use crate::api::command::{Command, Publish};
 use crate::api::origin::Origin;
 use crate::api::reply::Reply;
+use crate::format::v1::change::{FORK_KIND, PAIR_KIND, UNSEEN_DEFINITION_KIND};
 use crate::mirror::{Answer, MirrorError, Request, copies, logs, state};
+use crate::tables::copy_positions::COPY_HISTORIES;
 
 impl copies::Request {
     /// Wraps the request for a shard.
@@ -68,5 +70,17 @@ impl copies::Answer {
 impl logs::Answer {
     pub(crate) fn reply(self) -> Reply {
         Reply::Mirror(Ok(Box::new(Answer::Logs(Ok(self)))))
+    }
+}
+
+impl state::ChangeChunk {
+    /// True for a chunk that a site before format 5 cannot store, and does not need.
+    pub fn needs_format_5(&self) -> bool {
+        matches!(self.bytes[..], [UNSEEN_DEFINITION_KIND, ..] | [PAIR_KIND, COPY_HISTORIES, ..])
+    }
+
+    /// False for the chunk that ends every comparison, even between equal sites.
+    pub fn changes_objects(&self) -> bool {
+        self.bytes.first() != Some(&FORK_KIND)
     }
 }

@@ -18,6 +18,7 @@ use crate::api::error::PublishError;
 use crate::api::origin::Origin;
 use crate::api::provenance::{Provenance, SiteTag};
 use crate::mirror::MirrorError;
+use crate::mirror::ancestry::{Ancestry, HistoryId, Position};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{self, Batch, BatchError, Header};
@@ -32,6 +33,8 @@ pub enum Request {
     Append(Append),
     /// Answers with [`Answer::Positions`].
     Positions(Vec<(PartitionId, Source)>),
+    /// From format 5 on. Answers with [`Answer::Resumed`].
+    Resume(Resume),
 }
 
 impl Request {
@@ -46,9 +49,37 @@ impl Request {
 /// A partition whose records are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub struct Source {
-    /// The topic's id at its own site. A source without an id takes any 16 bytes that stay the same.
+    /// The topic's id at its own site, combined with the history. A source without an id takes any constant.
+    pub(crate) topic: TopicId,
+    pub(crate) index: u32,
+}
+
+impl Source {
+    /// The records that a partition has written in one history. A link can name a source in no other way.
+    pub const fn in_history(topic: TopicId, index: u32, history: HistoryId) -> Source {
+        Source { topic: TopicId((u128::from_be_bytes(topic.0) ^ history.0 as u128).to_be_bytes()), index }
+    }
+}
+
+/// Finds the first record of a source partition that the target lacks, and prepares the appends from there on.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Resume {
+    /// The target.
+    pub partition: PartitionId,
+    /// The source's topic, index, ancestry and end.
     pub topic: TopicId,
     pub index: u32,
+    pub ancestry: Ancestry,
+    pub end: Offset,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Resumed {
+    pub position: Position,
+    /// The records from this offset on need another [`Resume`].
+    pub until: Offset,
+    /// The target has records of this source that the source itself lacks: it was restored, cloned or promoted.
+    pub has_diverged: bool,
 }
 
 /// Moves a source's position, and appends the records between both positions.
@@ -70,6 +101,7 @@ pub enum Answer {
     Appended,
     /// The durable positions, in the order of the request.
     Positions(Vec<Offset>),
+    Resumed(Resumed),
 }
 
 /// A request had no effect, unless the error is [`MirrorError::LogFailed`].

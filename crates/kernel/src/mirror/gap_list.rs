@@ -16,6 +16,11 @@ impl GapList {
         offsets.end.saturating_sub(offsets.start).saturating_sub(skipped.sum())
     }
 
+    /// Moves an offset in a gap to the gap's end. No record lies in between, but tools would show the rest as lag.
+    pub fn skip(&self, offset: u64) -> u64 {
+        self.0.iter().fold(offset, |offset, gap| if gap.contains(&offset) { gap.end } else { offset })
+    }
+
     /// The offset that lies `count` offsets before `end`, without counting the gaps. At least 0.
     pub fn offset_before(&self, mut end: u64, mut count: u64) -> u64 {
         for gap in self.0.iter().rev() {

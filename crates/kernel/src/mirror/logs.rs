@@ -21,11 +21,12 @@ use crate::api::origin::Origin;
 use crate::api::topic_settings::TopicSettings;
 use crate::catalog::Placement;
 use crate::log::read::Walk;
+use crate::mirror::ancestry::{Ancestry, Position};
 use crate::mirror::{SiteId, SiteStatus};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::{Batch, BatchError, Header};
-use model::{LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, ShardEpoch, TopicId};
+use model::{LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, ShardEpoch, ShardId, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -91,6 +92,20 @@ pub enum Request {
     KeptRanges { after: Option<PartitionId> },
     /// On each of [`crate::Catalog::shards_of`], from format 5 on: makes a trim final. Answered with `Done`.
     DiscardTrim { id: TopicId },
+    /// On the shard of the partitions, from format 5 on, like all later variants. Needs only the right to read the
+    /// topics. Answered with `Ancestries`.
+    Ancestries(Vec<PartitionId>),
+    /// Like `Align`, and also compares the histories. A partition that can follow takes its source's ancestry.
+    AlignHistories { term: u64, partitions: Vec<(PartitionId, Lineage, Ancestry)> },
+    /// On any shard: the position of its last durable frame. Answered with `Position`.
+    Position,
+    /// On any shard: whether its WAL has led through this position. Answered with `HasReached`.
+    HasReached(Position),
+    /// In a mirror's home shard: the positions of the primary's shards whose changes this site has applied in this
+    /// term. Answered with `Applied`.
+    Applied { term: u64 },
+    /// In a mirror's home shard: stores such positions, before their changes. Answered with `Done`.
+    SetApplied { term: u64, positions: Vec<(ShardId, Position)> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -121,6 +136,11 @@ pub enum Answer {
         /// See [`crate::shard::ShardConfig::recoverable_ms`].
         recoverable_ms: u64,
     },
+    /// Each partition's ancestry and end, in order. `None` if the partition is gone, or the caller may not read it.
+    Ancestries(Vec<Option<(Ancestry, Offset)>>),
+    Position(Position),
+    HasReached(bool),
+    Applied(Vec<(ShardId, Position)>),
 }
 
 /// A moment in one shard's log. After a restart or a move, an old cursor selects every partition.

@@ -4,6 +4,7 @@
 //! Owns: the envelope, and the errors that every request can meet. Must not know: the wire between sites.
 //! Source: `docs/internals/mirrors.md`.
 
+pub mod ancestry;
 mod commands;
 pub mod copies;
 mod gap_list;

@@ -72,6 +72,13 @@ pub enum Request {
     /// In the home shard: deletes one queue's orphans below this offset, such as after their republishing. Answered
     /// with `Done`. `u64::MAX` deletes all.
     DropOrphans { id: PartitionId, before: u64 },
+    /// In the home shard, from format 5 on: reads a page of the orphaned definitions, from this number on.
+    OrphanDefinitions { from: u64 },
+    /// In a primary's home shard, from format 5 on: creates the object of [`OrphanDefinition::chunk`], and replaces
+    /// nothing. The chunk names an owner, so only an administrator may send it. Answered with `Done`.
+    RestoreDefinition(Bytes),
+    /// In the home shard, from format 5 on: deletes all orphaned definitions. Answered with `Done`.
+    DropDefinitions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -86,6 +93,21 @@ pub enum Answer {
     OrphanQueues(Vec<OrphanQueue>),
     /// An empty list is the end.
     Orphans(Vec<Orphan>),
+    /// An empty page is the end. `count` covers all pages.
+    OrphanDefinitions {
+        page: Vec<OrphanDefinition>,
+        count: u64,
+    },
+}
+
+/// An object that a former primary has created, and that the new primary has never had.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct OrphanDefinition {
+    /// Ascends in the order in which the objects can be created.
+    pub number: u64,
+    /// The kind and the name, for people.
+    pub name: String,
+    pub chunk: Bytes,
 }
 
 /// The shard that takes a chunk at the other site.
@@ -164,6 +186,8 @@ pub enum Error {
     NoOrphans,
     /// The stored records cannot be read.
     Unreadable,
+    /// An orphaned definition contradicts what this site has now, for this reason.
+    Conflict(String),
 }
 
 impl Request {
@@ -192,6 +216,7 @@ impl fmt::Display for Error {
                 write!(f, "another namespace here already holds topic {name}; a site can mirror a namespace only once")
             }
             Error::Unfit(why) => write!(f, "the mirror cannot hold {why}"),
+            Error::Conflict(why) => f.write_str(why),
             Error::NoOrphans => f.write_str("the namespace has no such orphans"),
             Error::Unreadable => f.write_str("the stored records cannot be read; run `polylog doctor`"),
         }

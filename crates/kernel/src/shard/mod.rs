@@ -410,6 +410,9 @@ impl Shard {
             self.leases(now).serve();
             self.queues().dispatch(now);
             self.journal.store_time(now);
+            if self.mirrors.must_store_opening(&self.journal) {
+                self.mirrors().store_opening();
+            }
         }
         let log_capacity = self.journal.log_capacity();
         if std::mem::replace(&mut self.log_capacity, log_capacity) != log_capacity {

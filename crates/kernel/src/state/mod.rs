@@ -42,8 +42,9 @@ use crate::log::transactions::Change;
 use crate::mirror::SiteRole;
 use crate::mirror::table::{SITES, SiteTable};
 use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
-use crate::tables::copy_positions::COPY_POSITIONS;
+use crate::tables::copy_positions::{COPY_HISTORIES, COPY_POSITIONS};
 use crate::tables::delay_counts::{self, DELAY_COUNTS, DelayCount, DelayCounts};
+use crate::tables::histories::{ANCESTRIES, Ancestries};
 use crate::tables::kept::{self, KEPT_TRIMS};
 use capture::Changes;
 use foldhash::fast::FixedState;
@@ -562,16 +563,23 @@ impl State {
         for (producer, known) in partition.producers.iter() {
             self.producers_idle.remove(&(known.indexed_ms, id, producer));
         }
+        let removal = Ancestries::pair(&id, None);
+        if let Some(ancestries) = self.stores.get_mut(&ANCESTRIES).filter(|it| it.store().get(&removal.key).is_some()) {
+            ancestries.store_mut().apply(&removal);
+            self.changes.pair(ANCESTRIES, &removal.key);
+        }
         self.leave_topic(id, partition.hosted.topic);
         self.dropped.push(*partition);
     }
 
     /// Only a home shard sees the deletion of a topic, but every shard with a partition has positions.
     fn forget_copy_positions(&mut self, topic: TopicId) {
-        let Some(positions) = self.stores.get_mut(&COPY_POSITIONS) else { return };
-        for key in positions.store_mut().forget_topic(topic) {
-            self.changes.pair(COPY_POSITIONS, &key);
-            self.count_pair(COPY_POSITIONS, &KvPair { key, value: None });
+        for which in [COPY_POSITIONS, COPY_HISTORIES] {
+            let Some(positions) = self.stores.get_mut(&which) else { continue };
+            for key in positions.store_mut().forget_topic(topic) {
+                self.changes.pair(which, &key);
+                self.count_pair(which, &KvPair { key, value: None });
+            }
         }
     }
 

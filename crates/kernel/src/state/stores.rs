@@ -8,9 +8,10 @@ use crate::auth::registry::Registry;
 use crate::mirror::table::SiteTable;
 use crate::tables::account_usage::AccountUsage;
 use crate::tables::clock::ClockTable;
-use crate::tables::copy_positions::CopyPositions;
+use crate::tables::copy_positions::{CopyHistories, CopyPositions};
 use crate::tables::delay_counts::DelayCounts;
 use crate::tables::fanouts::FanoutTable;
+use crate::tables::histories::{Ancestries, Openings};
 use crate::tables::jobs::Jobs;
 use crate::tables::kept::{KeptOffsets, KeptTrims};
 use crate::tables::lineages::Lineages;
@@ -81,6 +82,9 @@ pub(crate) fn kernel_stores(registry: Registry, outbox: Outbox) -> Vec<HostedSto
         HostedStore::of_table(FanoutTable::new()),
         HostedStore::of_table(Lineages::new()),
         HostedStore::of_table(CopyPositions::new()),
+        HostedStore::of_table(CopyHistories::new()),
+        HostedStore::of_table(Openings::new()),
+        HostedStore::of_table(Ancestries::new()),
         HostedStore::of_table(KeptTrims::new()),
         HostedStore::of_table(KeptOffsets::new()),
         HostedStore::of_table(ClockTable::new()),

@@ -181,7 +181,7 @@ impl StateStore for AccountUsage {
 }
 
 /// False for the node's own key-value pairs: users and grants, transfers, fan-outs, site statuses,
-/// lineages, recoverable deletions, the time, and the accounts.
+/// lineages, histories, recoverable deletions, the time, and the accounts.
 pub(crate) fn has_accounts(which: u8) -> bool {
     !matches!(
         which,
@@ -189,6 +189,8 @@ pub(crate) fn has_accounts(which: u8) -> bool {
             | crate::tables::outbox::OUTBOX
             | crate::tables::fanouts::FANOUTS
             | crate::tables::lineages::LINEAGES
+            | crate::tables::histories::OPENINGS
+            | crate::tables::histories::ANCESTRIES
             | crate::tables::kept::KEPT_TRIMS
             | crate::tables::kept::KEPT_OFFSETS
             | crate::tables::clock::CLOCK

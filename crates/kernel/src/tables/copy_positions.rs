@@ -9,16 +9,21 @@
 //! ```
 //! A pair names no id of one site, so a position stays true when the source or the target fails over to its mirror.
 //! A position outlives its link, so that a new link repeats nothing. A position ends with its target topic.
+//!
+//! The source id includes the history ([`Source::in_history`]), so each clone of a source has positions of its own.
+//! Once a source has left a history, that position moves into one bounded list, which costs 16 bytes for each.
 
 use crate::api::coordinator::Mirroring;
+use crate::mirror::ancestry::Position;
 use crate::mirror::copies::Source;
-use crate::tables::table::{Codec, Row, Table};
+use crate::tables::table::{Codec, Row, Table, borsh_codec};
 use bytes::Bytes;
 use model::{Offset, TopicId};
 use std::ops::RangeInclusive;
 
 /// The store number of the positions, as stored.
 pub const COPY_POSITIONS: u8 = 141;
+pub const COPY_HISTORIES: u8 = 137;
 
 const KEY_BYTES: usize = 40;
 /// The memory of one position in a tree node that may be half empty.
@@ -84,5 +89,34 @@ impl Row for PositionRow {
         let first = Key::of(topic, 0, Source { topic: TopicId::NONE, index: 0 });
         let last = Key::of(topic, u32::MAX, Source { topic: TopicId([u8::MAX; 16]), index: u32::MAX });
         Some(first..=last)
+    }
+}
+
+borsh_codec!(Vec<Position>);
+
+/// For each source, the positions in the histories that it has left. A restored or cloned source continues from those.
+pub(crate) type CopyHistories = Table<HistoriesRow>;
+
+pub(crate) struct HistoriesRow;
+
+impl Row for HistoriesRow {
+    const TABLE: u8 = COPY_HISTORIES;
+    type Key = Key;
+    type Value = Vec<Position>;
+
+    fn mirroring(key: &[u8]) -> Mirroring {
+        PositionRow::mirroring(key)
+    }
+
+    fn held_bytes(_: &Key, positions: &Vec<Position>) -> u64 {
+        ROW_BYTES + size_of_val(&positions[..]) as u64
+    }
+
+    fn pair_bytes(_key: &[u8], value: &[u8]) -> u64 {
+        ROW_BYTES + value.len() as u64
+    }
+
+    fn keys_of_topic(topic: TopicId) -> Option<RangeInclusive<Key>> {
+        PositionRow::keys_of_topic(topic)
     }
 }

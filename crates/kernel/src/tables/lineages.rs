@@ -6,7 +6,8 @@
 //!
 //! A queue has one [`Uid`] at all sites. A **fork** is a random number for a namespace's history since its latest
 //! forced promotion. That promotion notes each queue's end: the former primary's records from there on are orphans.
-//! The promotion also stores a digest of each pair with a message. The former primary's other such pairs are orphans.
+//! The promotion also stores a digest of each pair with a message, and of each definition's name. The former
+//! primary's other messages and definitions are orphans.
 //!
 //! A site that is restored from a backup gives used offsets to other records. A [`Stamp`] on each page reveals this.
 //!
@@ -19,14 +20,17 @@
 //! 4 | namespace u64                 count u64                                     the last stamp that has left
 //! 5 | namespace u64                 salt u64 | count u64                          the last stamp that has arrived
 //! 6 | namespace u64 | first digest  ascending digests, u64 each                   messages at a forced promotion
+//! 7 | namespace u64 | shard u64     term u64 | history u64 | frame u64            a primary's last applied change
+//! 8 | namespace u64 | number u64    a chunk of `format/v1/change.rs`              an orphaned definition
 //! ```
 //! Bound: a queue has one pair of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
 
 use crate::api::coordinator::{KvPair, Mirroring};
 use crate::format::v1::entry::Entry;
+use crate::mirror::ancestry::{HistoryId, Position};
 use crate::tables::table::{Codec, Row, Table};
 use bytes::Bytes;
-use model::{NamespaceId, PartitionId};
+use model::{NamespaceId, Offset, PartitionId, ShardId};
 use std::sync::Arc;
 
 /// The store number of the lineages, as stored.
@@ -70,6 +74,8 @@ pub(crate) enum Key {
     Sent(NamespaceId),
     PeerStamp(NamespaceId),
     Had(NamespaceId, u64),
+    Applied(NamespaceId, u64),
+    Definition(NamespaceId, u64),
 }
 
 impl Codec for Key {
@@ -82,6 +88,8 @@ impl Codec for Key {
             Key::Sent(namespace) => (4, &[namespace.0]),
             Key::PeerStamp(namespace) => (5, &[namespace.0]),
             Key::Had(namespace, first) => (6, &[namespace.0, first]),
+            Key::Applied(namespace, shard) => (7, &[namespace.0, shard]),
+            Key::Definition(namespace, number) => (8, &[namespace.0, number]),
         };
         [kind].into_iter().chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
     }
@@ -98,13 +106,15 @@ impl Codec for Key {
             (4, [namespace]) => Key::Sent(NamespaceId(number(namespace))),
             (5, [namespace]) => Key::PeerStamp(NamespaceId(number(namespace))),
             (6, [namespace, first]) => Key::Had(NamespaceId(number(namespace)), number(first)),
+            (7, [namespace, shard]) => Key::Applied(NamespaceId(number(namespace)), number(shard)),
+            (8, [namespace, at]) => Key::Definition(NamespaceId(number(namespace)), number(at)),
             _ => return None,
         })
     }
 }
 
 impl Key {
-    fn entry(self, value: Option<Bytes>) -> Entry {
+    pub(crate) fn entry(self, value: Option<Bytes>) -> Entry {
         Entry::KvPair { which: LINEAGES, pair: KvPair { key: self.encode(), value } }
     }
 
@@ -162,6 +172,11 @@ pub(crate) fn had_entries(namespace: NamespaceId, mut digests: Vec<u64>) -> Vec<
     digests.chunks(DIGESTS_MAX).map(|chunk| Key::Had(namespace, chunk[0]).put(chunk)).collect()
 }
 
+/// The entry for the position of a shard of the primary site, up to which a mirror has taken that shard's changes.
+pub(crate) fn applied_entry(namespace: NamespaceId, term: u64, shard: ShardId, position: Position) -> Entry {
+    Key::Applied(namespace, shard.0.into()).put(&[term, position.history.0, position.offset.0])
+}
+
 /// A home shard's lineages.
 pub(crate) type Lineages = Table<LineageRow>;
 
@@ -188,6 +203,28 @@ impl Lineages {
     /// The last stamp that this site has got as a mirror.
     pub(crate) fn peer_stamp(&self, namespace: NamespaceId) -> Option<Stamp> {
         self.numbers(Key::PeerStamp(namespace)).map(|[salt, count]| Stamp { salt, count })
+    }
+
+    pub(crate) fn applied_keys(&self, namespace: NamespaceId) -> impl Iterator<Item = Key> {
+        self.rows().range(Key::Applied(namespace, 0)..=Key::Applied(namespace, u64::MAX)).map(|(key, _)| *key)
+    }
+
+    /// The positions of [`applied_entry`] in one term.
+    pub(crate) fn applied(&self, namespace: NamespaceId, term: u64) -> Vec<(ShardId, Position)> {
+        let position = |key| {
+            let Key::Applied(_, shard) = key else { return None };
+            let [_, history, frame] = self.numbers(key).filter(|[stored_term, _, _]| *stored_term == term)?;
+            Some((ShardId(shard as u32), Position { history: HistoryId(history), offset: Offset(frame) }))
+        };
+        self.applied_keys(namespace).filter_map(position).collect()
+    }
+
+    /// The orphaned definitions from this number on.
+    pub(crate) fn definitions(&self, namespace: NamespaceId, from: u64) -> impl Iterator<Item = (u64, &[u8])> {
+        let rows = self.rows().range(Key::Definition(namespace, from)..=Key::Definition(namespace, u64::MAX));
+        rows.filter_map(
+            |(key, chunk)| if let Key::Definition(_, number) = key { Some((*number, &**chunk)) } else { None },
+        )
     }
 
     /// The namespaces that have had a link.
@@ -256,7 +293,7 @@ impl Row for LineageRow {
     }
 
     fn held_bytes(key: &Key, value: &Self::Value) -> u64 {
-        let digest_bytes = if let Key::Had(..) = key { value.len() } else { 0 };
-        ROW_BYTES + digest_bytes as u64
+        let value_bytes = if let Key::Had(..) | Key::Definition(..) = key { value.len() } else { 0 };
+        ROW_BYTES + value_bytes as u64
     }
 }

@@ -9,6 +9,7 @@ pub mod clock;
 pub mod copy_positions;
 pub mod delay_counts;
 pub mod fanouts;
+pub mod histories;
 pub mod jobs;
 pub mod kept;
 pub mod lineages;

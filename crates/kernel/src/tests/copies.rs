@@ -12,11 +12,12 @@ use crate::api::reply::Reply;
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Placement;
 use crate::log::read::Walk;
-use crate::mirror::copies::{Answer, Append, Error, Request, Source, prepare};
+use crate::mirror::ancestry::{Ancestry, HistoryId, Position};
+use crate::mirror::copies::{Answer, Append, Error, Request, Resume, Source, prepare};
 use bytes::Bytes;
 use model::batch::{self, Batch, Header, NewRecord, Numbering, Records, Thinned, build};
 use model::compression::Compression;
-use model::{Offset, ProducerEpoch, ProducerId, TopicId};
+use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
 const SOURCE: Source = Source { topic: TopicId([9; 16]), index: 3 };
 
@@ -146,4 +147,33 @@ fn a_batch_never_returns_to_its_first_site_and_stops_at_the_last_hop() {
     assert_eq!(Origin::of_stored(at_cloud.header()), WRITER);
     let ways = [(cloud, 1), (cloud, 2), (edge(), 8)];
     assert_eq!(ways.map(|(to, hops_max)| may_forward(at_hub.header(), to, hops_max)), [false, true, false]);
+}
+
+#[test]
+fn a_bare_position_joins_its_history_and_every_clone_continues_where_it_has_left_the_others() {
+    let system = &mut System::new(1, 1 << 20);
+    let to = declare(system, "t", 1, TopicSettings::default())[0];
+    copy(system, to, 0, "bare").unwrap();
+    let source = |history| Source::in_history(SOURCE.topic, SOURCE.index, history);
+    let mut copy_next = |starts: &[(u64, u64)]| {
+        let starts = starts.iter().map(|&(id, at)| Position { history: HistoryId(id), offset: Offset(at) }).collect();
+        let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
+        let resume =
+            Resume { partition: to.partition, topic: SOURCE.topic, index: SOURCE.index, ancestry, end: Offset(9) };
+        let Ok(Answer::Resumed(resumed)) = request(system, &ctx(1), to, Request::Resume(resume)) else { panic!() };
+        let Position { history, offset } = resumed.position;
+        let append =
+            Append { partition: to.partition, source: source(history), from: offset, to: offset.plus(1), batch: None };
+        request(system, &ctx(1), to, Request::Append(append)).unwrap();
+        system.crash(0);
+        (history.0, offset.0, resumed.has_diverged)
+    };
+    assert_eq!(copy_next(&[(1, 0)]), (1, 1, false));
+    assert_eq!(copy_next(&[(7, 0)]), (7, 0, false), "a clone of the empty topic");
+    assert_eq!(copy_next(&[(1, 0), (2, 2)]), (2, 2, false));
+    assert_eq!(copy_next(&[(1, 0), (2, 2), (3, 3)]), (3, 3, false), "a clone of the running source");
+    assert_eq!(copy_next(&[(1, 0), (2, 2)]), (2, 3, false), "the original");
+    assert_eq!(copy_next(&[(1, 0), (2, 2), (4, 3)]), (4, 3, true));
+    let left = Request::Positions(vec![(to.partition, source(HistoryId(2)))]);
+    assert_eq!(request(system, &ctx(1), to, left), Ok(Answer::Positions(vec![Offset(0)])), "a left history has no row");
 }

@@ -20,6 +20,7 @@ use crate::shards::{damage, inventory};
 use cluster::forward::first_epochs;
 use cluster::members::Closed;
 use kernel::api::live_state::Fallback;
+use kernel::mirror::ancestry::HistoryId;
 use kernel::shard::{Loaded, Loader, OpenError, ShardConfig, check_known};
 use kernel::{Effect, Shard};
 use model::format::Format;
@@ -317,7 +318,8 @@ impl ShardTask<'_> {
         let clock = self.node.clock;
         let open = || {
             check_known(id, loaded.checkpoints(), log.frames.iter().map(|(lsn, body)| (*lsn, body)), &coordinators)?;
-            Shard::open(self.config.clone(), *loaded, log, coordinators, clock.now())
+            let config = ShardConfig { history: HistoryId(random::seed()), ..self.config.clone() };
+            Shard::open(config, *loaded, log, coordinators, clock.now())
         };
         let mut shard = block_in_place(open).map_err(|error| End::Damaged(describe(&error)))?;
         shard.hello(clock.now(), first_epochs(self.config.shard_count, id, epoch));

@@ -22,6 +22,7 @@ use crate::shards::read_pool::ReadPool;
 use bytes::Bytes;
 use contract::settings::Values;
 use kernel::Shard;
+use kernel::mirror::ancestry::HistoryId;
 use kernel::shard::{
     BUCKET_BYTES, Budgets, DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig,
     check_known,
@@ -382,6 +383,8 @@ impl Storage {
             transactional_id_expiry_ms: self.settings.transactional_id_expiry_ms,
             // The cluster's id is random. Versions without transactions issued ids under the prefix 0.
             producer_prefix: (model::crc::crc32c(self.cluster_id.as_bytes()) as u16).max(1),
+            // Each opening draws its own.
+            history: HistoryId::UNKNOWN,
             producers_max: part.producers_max,
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
@@ -457,6 +460,7 @@ impl Storage {
         let segments = loaded.segments();
         let runs = loaded.runs();
         let machines = self.settings.heads.coordinators(&self.settings.values);
+        let config = ShardConfig { history: HistoryId(random::seed()), ..config };
         let opened_shard = Shard::open(config, loaded, opened, machines, clock.now())
             .map_err(|error| failed(&OpenErrorText(&error)))?;
         // These stats determine the startup time. docs/internals/recovery.md has the formula.

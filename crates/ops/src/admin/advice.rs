@@ -7,7 +7,7 @@
 use super::client_stats::JudgeClients;
 use super::cluster::NodeWord;
 use super::groups::{self, GroupAnswer, GroupName, GroupSummary};
-use super::links::{count_orphans, links_of};
+use super::links::{all_links, count_orphans, links_of};
 use super::listing::Sort;
 use super::{Admin, AdminError, ErrorKind, Query, Result, Right, Scope, offsets, topics};
 use crate::advisor::clients::Departed;
@@ -20,6 +20,7 @@ use crate::history::{Key, Kind, STEP_MS};
 use contract::users::GUEST;
 use kernel::api::reply::Described;
 use kernel::catalog::Topic;
+use kernel::mirror::SiteRole;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +40,8 @@ const TOPIC_CHECKS: &[Code] = &[Code::PartitionSkew, Code::OversizePartition, Co
 const GROUP_CHECKS: &[Code] = &[Code::LagNearRetention, Code::IdleMembers, Code::RepeatedRebalances, Code::UnusedGroup];
 const HABIT_CHECKS: &[Code] = &[Code::NoAcks, Code::TinyBatches, Code::UnlimitedPrefetch, Code::Polling];
 const DEPARTURE_CHECKS: &[Code] = &[Code::ConnectionPerMessage, Code::SharedClientId];
-const LINK_CHECKS: &[Code] = &[Code::LinkProblem, Code::Orphans, Code::PlaintextLink];
+const LINK_CHECKS: &[Code] =
+    &[Code::LinkProblem, Code::Orphans, Code::PlaintextLink, Code::Unmirrored, Code::NoStandbyAdministrator];
 const UNUSED_CHECKS: &[Code] = &[Code::UnusedTopic, Code::UnusedQueue, Code::UnusedGroup];
 
 /// One run of all checks.
@@ -48,6 +50,7 @@ struct Checkup<'a> {
     report: Report,
     now_ms: u64,
     until_us: u64,
+    uses_mirrors: bool,
     /// `None` if the node has not watched for so long.
     unused_ms_min: Option<u64>,
     /// The intake of the busy topics in bytes per second, including topics that the caller may not see.
@@ -78,6 +81,7 @@ impl Admin {
             until_us: now.mono_us + TIME_US_MAX,
             unused_ms_min: has_watched.then_some(unused_ms),
             heavy: heavy.into_iter().collect(),
+            uses_mirrors: false,
         };
         if !has_watched {
             checkup.report.lacks(Gap::History, UNUSED_CHECKS);
@@ -85,6 +89,9 @@ impl Admin {
         checkup.node(setup);
         let outcome = checkup.clients(namespace).await;
         checkup.settle(outcome, &[HABIT_CHECKS, DEPARTURE_CHECKS].concat());
+        let outcome =
+            all_links(&self.host).await.map(|all| checkup.uses_mirrors = all.iter().any(|link| link.role.is_some()));
+        checkup.settle(outcome, &[Code::Unmirrored]);
         for scope in &scopes {
             let outcome = checkup.links(&scope.name).await;
             checkup.settle(outcome, LINK_CHECKS);
@@ -172,6 +179,13 @@ impl Checkup<'_> {
             self.report
                 .add(all.iter().filter_map(links::link_problem).chain(all.iter().filter_map(links::plaintext_link)));
             self.report.add(links::orphans(namespace, orphan_count));
+            let catalog = scope.catalog();
+            if catalog.site_role(scope.ctx.namespace) == SiteRole::Mirror {
+                self.report.add(links::no_standby_administrator(namespace, &catalog.access));
+            }
+            if self.uses_mirrors && all.iter().all(|link| link.role.is_none()) && is_in_use(&scope).await? {
+                self.report.add([links::unmirrored(namespace)]);
+            }
         } else if !all.is_empty() {
             self.report.lacks(Gap::Right, LINK_CHECKS);
         }
@@ -367,4 +381,12 @@ impl Checkup<'_> {
         }
         Ok(())
     }
+}
+
+async fn is_in_use(scope: &Scope) -> Result<bool> {
+    let usage = kernel::Command::DescribeQueues(kernel::api::query::QueueQuery::Usage);
+    let kernel::Reply::QueuesDescribed(report) = scope.ask(usage).await? else {
+        return Err(super::AdminError::wrong_reply());
+    };
+    Ok(report?.usage.is_some_and(|usage| usage.queue_count > 0) || scope.catalog().topics(&scope.ctx).next().is_some())
 }

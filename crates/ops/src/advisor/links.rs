@@ -4,6 +4,9 @@
 use super::{Code, Finding, Object, ObjectKind, Severity, command};
 use crate::admin::links::shapes::{Link, LinkState};
 use crate::text::counted;
+use contract::users::GUEST;
+use kernel::auth::Access;
+use kernel::auth::access::{is_administrator, is_disabled};
 
 /// A working link with more lag deserves a look.
 const LAG_S_MAX: u64 = 60;
@@ -15,7 +18,7 @@ pub fn link_problem(link: &Link) -> Option<Finding> {
     let (severity, evidence, remedy) = match link.state {
         LinkState::Split => (
             Severity::Serious,
-            "Both sites believe that they are home, and both accept writes.".to_owned(),
+            "Both sites believe that they are home, or the home site has gone back in time.".to_owned(),
             "Promote the site that shall stay home. The other site keeps its new records as orphans.",
         ),
         _ if link.missed_records > 0 => (
@@ -61,4 +64,27 @@ pub fn orphans(namespace: &str, record_count: u64) -> Option<Finding> {
         format!("Only this site has some records that it accepted as a former home (at most {record_count}).");
     let finding = Finding::new(Code::Orphans, Severity::Serious, object, &[("records", record_count)], evidence);
     Some(finding.mended("Export the orphans and publish them at the home site, or discard them.", line))
+}
+
+/// A namespace with topics or queues, but without a mirror, at a site that mirrors other namespaces.
+pub fn unmirrored(namespace: &str) -> Finding {
+    let object = Object::within(ObjectKind::Site, namespace, namespace);
+    let line = command::line("link list", &[], &[]);
+    let evidence =
+        "This site uses mirrors, but none covers this vhost, so a failover would leave it behind.".to_owned();
+    let finding = Finding::new(Code::Unmirrored, Severity::Warning, object, &[], evidence);
+    finding.mended("Create the vhost at the other site, and give it a mirror link of its own.", line)
+}
+
+/// Judges the site of a namespace that is a mirror. A link carries no administrator, and `guest` needs loopback.
+pub fn no_standby_administrator(namespace: &str, access: &Access) -> Option<Finding> {
+    let mut administrators = access.users().filter(|(name, user)| ***name != *GUEST && is_administrator(user));
+    if administrators.any(|(_, user)| !is_disabled(user) && !user.credentials.is_empty()) {
+        return None;
+    }
+    let object = Object::within(ObjectKind::Site, namespace, namespace);
+    let line = command::on(&object, "user create --admin", "operator", &[]);
+    let evidence = "No administrator can log in here from another machine: a mirror carries none.".to_owned();
+    let finding = Finding::new(Code::NoStandbyAdministrator, Severity::Warning, object, &[], evidence);
+    Some(finding.mended("Create an administrator at this site, who can promote it in an emergency.", line))
 }

@@ -83,6 +83,10 @@ pub enum Code {
     Orphans,
     /// A link leaves the machine without TLS.
     PlaintextLink,
+    /// The site uses mirrors, but none covers this namespace.
+    Unmirrored,
+    /// No administrator could log in at this standby site from another machine.
+    NoStandbyAdministrator,
     /// A log store fails, or the log has only one store.
     WeakLog,
     /// The user `guest` exists.

@@ -114,7 +114,7 @@ impl State {
             LinkLag => format!("is {value} s behind its source"),
             LinkBroken => "does not work".to_owned(),
             LinkMissed => format!("lost records to the source's retention: {value}"),
-            LinkSplit => "joins two sites that both believe that they are home".to_owned(),
+            LinkSplit => "joins two home sites, or a home site that has gone back in time".to_owned(),
             Orphans => format!("has records that its home site lacks: {value}"),
             ShardUnserved => "has no serving node".to_owned(),
             TakeOvers => format!("changed its owner {value} times in ten minutes"),

@@ -254,6 +254,35 @@ impl StateStore for Events {
         store::knows(key, value)
     }
 
+    fn definition_name(&self, key: &[u8]) -> Option<String> {
+        let Key::Definition(id) = Key::decode(key)? else { return None };
+        Some(format!("{} {}", format!("{:?}", id.kind).to_lowercase(), id.name))
+    }
+
+    fn restored(
+        &self,
+        key: Bytes,
+        value: Bytes,
+        local_topic: &dyn Fn(TopicId) -> Option<TopicId>,
+    ) -> Result<Vec<KvPair>, String> {
+        let Some(Key::Definition(id)) = Key::decode(&key) else { return Err("the key is malformed".to_owned()) };
+        let mut definition: store::Definition = serde_json::from_slice(&value).map_err(|error| error.to_string())?;
+        if self.store.by_revision.get(&(id.namespace, definition.revision)).is_some_and(|other| *other != id) {
+            return Err("another definition has its revision here; create it again".to_owned());
+        }
+        if let store::Body::Trigger(_, run) = &mut definition.body {
+            let topic = local_topic(TopicId(run.topic)).ok_or("this site lacks the trigger's topic")?;
+            if std::mem::replace(&mut run.topic, topic.0) != topic.0 {
+                run.starts.fill((0, 0));
+                run.replay_ends.clear();
+            }
+        }
+        // Without the cursors of partition 0, the maintenance takes the topic for deleted, and deletes the trigger.
+        let cursors = definition.topic().map(|topic| store::cursors_pair(topic, 0, &Default::default()));
+        let missing = cursors.filter(|cursors| !self.store.pairs.contains_key(&cursors.key));
+        Ok([definition.pair(&id)].into_iter().chain(missing).collect())
+    }
+
     fn apply(&mut self, pair: &KvPair) {
         let Events { store, access, catalog, .. } = self;
         let known = match Key::decode(&pair.key) {

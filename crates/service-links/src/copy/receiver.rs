@@ -11,7 +11,7 @@ use crate::definitions::Copying;
 use crate::end::bundle;
 use crate::end::exchange::Load;
 use crate::end::link_task::{Halt, LinkTask, Sites};
-use crate::wire::{Address, BatchRange, Call, Offer, Prepared, Response, Stall};
+use crate::wire::{Address, BatchRange, Call, Offer, Prepared, Response, SourceLog, Stall};
 use bytes::Bytes;
 use contract::tasks::Asked;
 use kernel::api::command::{AlterTopic, DeclareTopic, TopicSettings};
@@ -19,6 +19,7 @@ use kernel::api::error::{AlterError, DeclareError, PublishError};
 use kernel::api::origin::Origin;
 use kernel::api::provenance::SiteTag;
 use kernel::catalog::{Placement, Topic};
+use kernel::mirror::ancestry::{ANCESTRIES_MAX, Ancestry, HistoryId};
 use kernel::mirror::copies::{self, Append, Source};
 use kernel::mirror::{self, MirrorError};
 use kernel::{Command, Reply};
@@ -34,6 +35,8 @@ use std::sync::Arc;
 const SOURCES_MAX: usize = 65_536;
 /// An entry in a map, with the longest name.
 const SOURCE_BYTES: usize = 384;
+/// An entry in the map of histories.
+const HISTORY_BYTES: usize = 64;
 /// The partitions that one `Prepare` may name: a full list, and then the largest topic.
 const OFFERED_MAX: u64 = 2 * model::limits::PARTITIONS_PER_TOPIC_MAX as u64;
 /// The appends that wait for their sync at once. Rebuilding a batch can make it larger, so the bytes are bounded too.
@@ -60,6 +63,8 @@ struct Receiver {
     sender: SiteTag,
     /// The target's name for each source topic.
     targets: BTreeMap<TopicId, Arc<str>>,
+    /// The history whose records each partition sends since its last `Resume`.
+    histories: BTreeMap<Address, HistoryId>,
 }
 
 /// The appends of consecutive calls, on their way to the shards.
@@ -74,8 +79,14 @@ struct Wave {
 /// Answers calls for as long as the connection lasts.
 pub(crate) async fn receive(link: LinkTask, sites: Sites, copying: Copying) -> Result<Infallible, Halt> {
     let mut charge = link.memory.charge();
-    let mut receiver =
-        Receiver { link: link.clone(), copying, sender: SiteTag::of(&sites.other.id.0), targets: BTreeMap::new() };
+    let mut histories_charge = link.memory.charge();
+    let mut receiver = Receiver {
+        link: link.clone(),
+        copying,
+        sender: SiteTag::of(&sites.other.id.0),
+        targets: BTreeMap::new(),
+        histories: BTreeMap::new(),
+    };
     loop {
         match link.until(|common| common.exchange.take_call()).await {
             _ if !receiver.copying.direction.receives() => {
@@ -86,6 +97,12 @@ pub(crate) async fn receive(link: LinkTask, sites: Sites, copying: Copying) -> R
                 charge.try_resize(bytes).map_err(|_| Halt::no_memory())?;
                 let rows = receiver.prepare(offers).await?;
                 link.common.lock().exchange.answer(Response::Prepared(rows));
+            }
+            Call::Resume(logs) if logs.len() <= ANCESTRIES_MAX => {
+                let bytes = (receiver.histories.len() + logs.len()) * HISTORY_BYTES;
+                histories_charge.try_resize(bytes).map_err(|_| Halt::no_memory())?;
+                let response = receiver.resume(logs).await?;
+                link.common.lock().exchange.answer(response);
             }
             first => {
                 let later: Vec<Call> = std::iter::from_fn(|| link.common.lock().exchange.take_records()).collect();
@@ -126,20 +143,50 @@ impl Receiver {
         let topic = self.target(offer).await?;
         let mut by_shard = BTreeMap::<ShardId, Vec<_>>::new();
         for (index, placement) in (0..offer.partition_count).zip(topic.partitions.iter()) {
-            by_shard
-                .entry(placement.shard)
-                .or_default()
-                .push((placement.partition, Source { topic: offer.source, index }));
+            by_shard.entry(placement.shard).or_default().push((index, placement.partition));
         }
         let mut positions = vec![Offset(0); offer.partition_count as usize];
         for (shard, sources) in by_shard {
-            let reply = self.link.ask(shard, copies::Request::Positions(sources.clone()).command()).await;
+            let bare =
+                |&(index, partition): &_| (partition, Source::in_history(offer.source, index, HistoryId::UNKNOWN));
+            let request = copies::Request::Positions(sources.iter().map(bare).collect());
+            let reply = self.link.ask(shard, request.command()).await;
             let copies::Answer::Positions(found) = answer(reply).map_err(|why| why.unwrap_or_else(unavailable))? else {
                 return Err(unavailable());
             };
-            sources.iter().zip(found).for_each(|((_, source), position)| positions[source.index as usize] = position);
+            sources.iter().zip(found).for_each(|((index, _), position)| positions[*index as usize] = position);
         }
         Ok(positions)
+    }
+
+    async fn resume(&mut self, logs: Vec<SourceLog>) -> Result<Response, Halt> {
+        let catalog = self.link.catalog();
+        let mut asked = Vec::new();
+        let mut stalls = Vec::new();
+        for SourceLog { address, ancestry, end } in logs {
+            let Address { topic, index } = address;
+            let (name, ancestry) =
+                self.targets.get(&topic).zip(Ancestry::decode(&ancestry)).ok_or_else(Halt::unfitting)?;
+            match catalog.by_name(&self.link.ctx(), name).and_then(|target| target.partitions.get(index as usize)) {
+                Some(&Placement { partition, shard, .. }) => {
+                    let request = copies::Request::Resume(copies::Resume { partition, topic, index, ancestry, end });
+                    asked.push((address, self.link.ask(shard, request.command())));
+                }
+                None => stalls.push(Stall { address, why: None }),
+            }
+        }
+        let mut resumed = Vec::new();
+        for (address, asked) in asked {
+            match answer(asked.await) {
+                Ok(copies::Answer::Resumed(found)) => {
+                    self.histories.insert(address, found.position.history);
+                    resumed.push((address, found));
+                }
+                Ok(_) => return Err(Halt::unfitting()),
+                Err(why) => stalls.push(Stall { address, why }),
+            }
+        }
+        Ok(Response::Resumed { resumed, stalls })
     }
 
     /// Finds the offer's target, after creating it or adding partitions if need be.
@@ -221,7 +268,8 @@ impl Receiver {
             wave.stalls.entry(address).or_default();
             return Ok(());
         };
-        let source = Source { topic: address.topic, index: address.index };
+        let history = self.histories.get(&address).copied().unwrap_or(HistoryId::UNKNOWN);
+        let source = Source::in_history(address.topic, address.index, history);
         let mut batches = bundle::batches(&chunks).peekable();
         let mut singles = Vec::new().into_iter();
         while from < next && !wave.stalls.contains_key(&address) {
@@ -339,6 +387,7 @@ fn answer(reply: Reply) -> Result<copies::Answer, Option<String>> {
     match reply.map(|answer| *answer) {
         Ok(mirror::Answer::Copy(Ok(answer))) => Ok(answer),
         Ok(mirror::Answer::Copy(Err(copies::Error::Position { .. })))
+        | Ok(mirror::Answer::Copy(Err(copies::Error::Shard(MirrorError::Overloaded { .. }))))
         | Ok(mirror::Answer::Copy(Err(copies::Error::Refused(PublishError::Overloaded { .. }))))
         | Err(MirrorError::Overloaded { .. }) => Err(None),
         Ok(mirror::Answer::Copy(Err(error))) => Err(Some(error.to_string())),

@@ -12,16 +12,18 @@ use crate::definitions::Copying;
 use crate::end::bundle::{self, Bundle, READS_MAX};
 use crate::end::harmless;
 use crate::end::link_task::{Backlog, Halt, LinkTask, Sites};
-use crate::wire::{Address, BatchRange, Call, Offer, Prepared, Response};
+use crate::mirror::ancestries;
+use crate::wire::{Address, BatchRange, Call, Offer, Prepared, Response, SourceLog, Stall};
 use bytes::Bytes;
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
 use kernel::api::provenance::{self, SiteTag};
 use kernel::api::reply::ReadReply;
 use kernel::catalog::{Edition, Topic};
+use kernel::mirror::ancestry::ANCESTRIES_MAX;
 use kernel::{Command, Ctx, Reply};
 use model::batch::Header;
-use model::{Offset, PartitionId, ShardId, TopicId};
+use model::{LeaderEpoch, Offset, PartitionId, ShardId, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -45,6 +47,8 @@ struct Sender {
     lanes: BTreeMap<PartitionId, CopiedPartition>,
     /// The lanes in the state `Due`. An entry whose lane has another state is skipped.
     turns: VecDeque<PartitionId>,
+    /// A lane has reached the end of a history, and should not wait for the next maintenance.
+    has_ended_history: bool,
 }
 
 /// One source partition.
@@ -53,6 +57,10 @@ struct CopiedPartition {
     shard: ShardId,
     /// The target's position once every call has arrived.
     next: Offset,
+    /// The position holds for the records before this offset, and up to this leader epoch. Later records belong to
+    /// another history, for which the lane asks again.
+    until: Offset,
+    epoch: LeaderEpoch,
     /// The source's first offset, once a read has failed below it.
     start: Offset,
     /// The end of the committed records at the last read.
@@ -87,13 +95,16 @@ pub(crate) async fn send(link: LinkTask, sites: Sites, copying: Copying) -> Resu
         topics: Default::default(),
         lanes: Default::default(),
         turns: Default::default(),
+        has_ended_history: false,
     };
     let mut bundle = Bundle::new(Call::Copy);
     let mut maintenance_us = 0;
     let mut charge = link.memory.charge();
     loop {
         sender.track_events();
-        if link.now().mono_us >= maintenance_us {
+        if link.now().mono_us >= maintenance_us
+            || (sender.turns.is_empty() && std::mem::take(&mut sender.has_ended_history))
+        {
             bundle.flush(&link).await?;
             sender.choose_topics();
             charge.try_resize(sender.lanes.len() * LANE_BYTES).map_err(|_| Halt::no_memory())?;
@@ -155,6 +166,8 @@ impl Sender {
                     address: Address { topic: topic.id, index },
                     shard: placement.shard,
                     next: Offset(0),
+                    until: Offset(u64::MAX),
+                    epoch: LeaderEpoch(i32::MAX),
                     start: Offset(0),
                     end: Offset(0),
                     missed_to: None,
@@ -196,26 +209,78 @@ impl Sender {
             };
             // Every earlier call has its answer now, so no refusal of the old positions can follow.
             self.track_events();
+            let mut unplaced = Vec::new();
             for (id, row) in ids.into_iter().zip(rows) {
-                self.place(id, row, now_us)?;
+                unplaced.extend(self.place(id, row, now_us)?);
+            }
+            unplaced.sort_unstable();
+            let by_shard = unplaced.chunk_by(|one, next| one.0 == next.0);
+            for partitions in by_shard.flat_map(|all| all.chunks(ANCESTRIES_MAX)) {
+                self.resume(partitions).await?;
             }
         }
         Ok(())
     }
 
-    fn place(&mut self, id: TopicId, row: Prepared, asked_us: u64) -> Result<(), Halt> {
-        let Some((topic, _)) = self.topics.get(&id) else { return Ok(()) };
+    /// Returns the partitions whose positions depend on their histories.
+    fn place(&mut self, id: TopicId, row: Prepared, asked_us: u64) -> Result<Vec<(ShardId, PartitionId)>, Halt> {
+        let mut unplaced = Vec::new();
+        let Some((topic, _)) = self.topics.get(&id) else { return Ok(unplaced) };
         for (index, placement) in topic.partitions.iter().enumerate() {
             let Some(lane) = self.lanes.get_mut(&placement.partition).filter(|lane| lane.may_retry(asked_us)) else {
                 continue;
             };
             match &row {
                 Prepared::Refused(why) => lane.stall(self.link.now().mono_us, Some(harmless(why.clone()))),
+                Prepared::Positions(_) if self.link.has_histories() => unplaced.push((lane.shard, placement.partition)),
                 Prepared::Positions(positions) => {
                     (lane.next, lane.state) = (*positions.get(index).ok_or_else(Halt::unfitting)?, LaneState::Due);
                     lane.track_position();
                     self.turns.push_back(placement.partition);
                 }
+            }
+        }
+        Ok(unplaced)
+    }
+
+    /// Finds the positions of one shard's partitions. A shard that does not answer stalls only those.
+    async fn resume(&mut self, partitions: &[(ShardId, PartitionId)]) -> Result<(), Halt> {
+        let (mut found, why) = match ancestries(&self.link, partitions.to_vec()).await {
+            Err(Halt::Fault(why)) => (BTreeMap::new(), why),
+            found => (found?, "the partition is gone, or the link's user may not read the topic".to_owned()),
+        };
+        let mut ids = BTreeMap::new();
+        let mut logs = Vec::new();
+        for (_, id) in partitions {
+            let Some(lane) = self.lanes.get_mut(id) else { continue };
+            let Some((ancestry, end)) = found.remove(id) else {
+                lane.stall(self.link.now().mono_us, Some(why.clone()));
+                continue;
+            };
+            lane.epoch = ancestry.epoch;
+            ids.insert(lane.address, *id);
+            logs.push(SourceLog { address: lane.address, ancestry: ancestry.encode(), end });
+        }
+        let Response::Resumed { resumed, stalls } = self.link.call(Call::Resume(logs)).await? else {
+            return Err(Halt::unfitting());
+        };
+        for Stall { address, why } in stalls {
+            let lane = ids.get(&address).and_then(|id| self.lanes.get_mut(id)).ok_or_else(Halt::unfitting)?;
+            lane.stall(self.link.now().mono_us, why.map(harmless));
+        }
+        for (address, resumed) in resumed {
+            let id = ids.remove(&address).ok_or_else(Halt::unfitting)?;
+            let lane = self.lanes.get_mut(&id).ok_or_else(Halt::unfitting)?;
+            (lane.next, lane.until, lane.state) = (resumed.position.offset, resumed.until, LaneState::Due);
+            lane.track_position();
+            self.turns.push_back(id);
+            if let Some((topic, _)) = self.topics.get(&address.topic).filter(|_| resumed.has_diverged) {
+                let warning = format!(
+                    "the source of {}/{} was restored, cloned or promoted at offset {}; the target keeps the records \
+                     that this source lacks, and gets the new ones too",
+                    topic.name, address.index, lane.next
+                );
+                self.link.warn("a diverged source", Some(warning));
             }
         }
         Ok(())
@@ -251,7 +316,7 @@ impl Sender {
         let lane = self.lanes.get_mut(&id)?;
         let now_us = self.link.now().mono_us;
         let name = &self.topics.get(&lane.address.topic)?.0.name;
-        let ReadReply { chunks, next, start, stable, .. } = match read {
+        let ReadReply { mut chunks, mut next, start, stable, .. } = match read {
             Ok(read) => read,
             Err(ReadError::OutOfRange { start, .. }) if start > lane.next.max(lane.start) => {
                 lane.start = start;
@@ -267,6 +332,16 @@ impl Sender {
                 return None;
             }
         };
+        if bundle::has_later_epoch(&chunks, lane.epoch) {
+            lane.until = lane.next;
+        }
+        // No batch spans two histories, because each has its own leader epoch.
+        let has_ended_history = next > lane.until;
+        if has_ended_history {
+            next = lane.until.max(lane.next);
+            let within = bundle::batches(&chunks).flatten().filter(|(header, _)| header.base_offset < next);
+            chunks = within.map(|(_, batch)| batch).collect();
+        }
         let from = std::mem::replace(&mut lane.next, next);
         // The records that a new source has lost before its first read were never the link's to carry.
         let counted_to = lane.missed_to.unwrap_or(if from == Offset(0) { lane.start } else { from }).max(from);
@@ -280,6 +355,9 @@ impl Sender {
         if lane.problem.is_some() && next > from {
             // The next position tells whether the target has taken this one batch. Until then the batch counts as lag.
             (lane.state, lane.next) = (LaneState::Stalled(0), from);
+        } else if has_ended_history {
+            lane.state = LaneState::Stalled(0);
+            self.has_ended_history = true;
         } else if next >= stable {
             (lane.state, lane.level_us, lane.problem) = (LaneState::Level, Some(began_us), None);
         } else {

@@ -9,6 +9,7 @@ use crate::wire::{Address, BatchRange, Call};
 use bytes::Bytes;
 use kernel::api::error::ReadError;
 use kernel::log::read::Walk;
+use model::LeaderEpoch;
 use model::batch::Header;
 
 /// A sender reads this many partitions at once, which is one wave of [`contract::tasks`].
@@ -63,6 +64,11 @@ pub(crate) fn batches(chunks: &[Bytes]) -> impl Iterator<Item = Option<(Header, 
     })
 }
 
+/// True if a shard has opened anew since it gave an ancestry with this epoch, and has written some of these batches.
+pub(crate) fn has_later_epoch(chunks: &[Bytes], epoch: LeaderEpoch) -> bool {
+    chunks.iter().flat_map(|chunk| Walk::of(chunk)).flatten().any(|(_, header)| header.leader_epoch > epoch)
+}
+
 /// The operator's words for a read that has failed.
 pub(crate) fn unreadable(topic: &str, Address { index, .. }: Address, error: &ReadError) -> String {
     let why = match error {
@@ -71,7 +77,7 @@ pub(crate) fn unreadable(topic: &str, Address { index, .. }: Address, error: &Re
         ReadError::NotFound => "the partition does not exist",
         ReadError::OutOfRange { .. } => {
             "the source ends before the records that the link has already carried, so the source has lost data; \
-             new records below that offset are left out"
+             unless both sites have finalized version 0.3, new records below that offset are left out"
         }
         ReadError::Epoch(_) | ReadError::Storage | ReadError::NotOwner => "the shard or its storage is not available",
     };

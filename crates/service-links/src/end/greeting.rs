@@ -49,10 +49,14 @@ pub(super) async fn dial(
     let own_namespace = own_namespace.or(default).ok_or("this node does not know the link's vhost yet")?;
     let namespace = remote.namespace.map_or_else(|| own_namespace.clone(), Arc::from);
     let login = remote.user.map(|user| (user.into(), Secret(password.unwrap_or_default().into())));
-    let (version_min, version_max) = VERSIONS.into_inner();
+    let version_min = *VERSIONS.start();
+    let version_max = link_task.version_max();
     send(&link_task, &Frame::Hello(Hello { magic: MAGIC, version_min, version_max, namespace, login }));
     let other = match next(&link_task).await {
-        Frame::Welcome { version, site } if VERSIONS.contains(&version) => site,
+        Frame::Welcome { version, site } if (version_min..=version_max).contains(&version) => {
+            link_task.change(|common| (common.offered_version, common.version) = (version_max, version));
+            site
+        }
         _ => return Err(UNAUTHENTICATED.to_owned()),
     };
     let sites = pair(own, other)?;
@@ -64,7 +68,9 @@ pub(super) async fn accept(link_task: LinkTask, own: Site) -> Result<Opened, Str
     let Frame::Hello(hello @ Hello { magic: MAGIC, .. }) = next(&link_task).await else {
         return Err(UNAUTHENTICATED.to_owned());
     };
-    let version = common_version(&hello)?;
+    let own_max = link_task.version_max();
+    let version = common_version(&hello, own_max)?;
+    link_task.change(|common| (common.offered_version, common.version) = (own_max, version));
     log_in(&link_task, hello).await?;
     link_task.catalog().format().require(Format::V4, "a link between sites")?;
     send(&link_task, &Frame::Welcome { version, site: own.clone() });
@@ -94,8 +100,8 @@ pub(super) async fn accept(link_task: LinkTask, own: Site) -> Result<Opened, Str
     Ok(Opened { sites, purpose })
 }
 
-fn common_version(&Hello { version_min, version_max, .. }: &Hello) -> Result<u16, String> {
-    let version = version_max.min(*VERSIONS.end());
+fn common_version(&Hello { version_min, version_max, .. }: &Hello, own_max: u16) -> Result<u16, String> {
+    let version = version_max.min(own_max);
     if version >= version_min.max(*VERSIONS.start()) {
         return Ok(version);
     }
@@ -104,7 +110,7 @@ fn common_version(&Hello { version_min, version_max, .. }: &Hello) -> Result<u16
         "the dialling site speaks versions {version_min} to {version_max} of the protocol, \
          and the accepting site {} to {}; upgrade the {older} site",
         VERSIONS.start(),
-        VERSIONS.end()
+        own_max
     ))
 }
 

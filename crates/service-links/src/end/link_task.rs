@@ -9,11 +9,12 @@ use super::exchange::{Load, Multiplexer};
 use crate::definitions::Link;
 use crate::report::Part;
 use crate::requests::{Answer, Change, Refusal, Request};
-use crate::wire::{Call, Frame, Pulse, Response, Site, Stance};
+use crate::wire::{Call, Frame, HISTORIES_VERSION, Pulse, Response, Site, Stance, VERSIONS};
 use contract::memory::ClientMemory;
 use contract::tasks::{Asked, OWN_WATCH_MIN, Shared, Task};
 use kernel::mirror::SiteStatus;
 use kernel::{Catalog, Command, Ctx};
+use model::format::Format;
 use model::{Now, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,6 +47,11 @@ pub(crate) struct Common {
     pub woken: BTreeSet<u64>,
     /// The most partitions that a copy's sender has had at once.
     pub lane_count_max: usize,
+    /// The newest version that this end has offered, and the version that both ends speak.
+    pub offered_version: u16,
+    pub version: u16,
+    /// In this term, the mirror has changes of the primary site that the primary site itself has lost.
+    pub rolled_back_term: Option<u64>,
 }
 
 /// The outcome of the sites' latest decision. A copy is always `Working`.
@@ -110,6 +116,9 @@ impl Common {
             warnings: Default::default(),
             woken: Default::default(),
             lane_count_max,
+            offered_version: 0,
+            version: 0,
+            rolled_back_term: None,
         }
     }
 
@@ -149,6 +158,15 @@ impl LinkTask {
 
     pub fn ctx(&self) -> Arc<Ctx> {
         self.common.lock().ctx.clone()
+    }
+
+    /// The newest version of the protocol that this site's stored format allows.
+    pub fn version_max(&self) -> u16 {
+        if self.catalog().format().allows(Format::V5) { *VERSIONS.end() } else { *VERSIONS.start() }
+    }
+
+    pub fn has_histories(&self) -> bool {
+        self.common.lock().version >= HISTORIES_VERSION
     }
 
     pub fn home_shard(&self) -> ShardId {

@@ -196,6 +196,9 @@ impl End {
                 }
                 (common.theirs, common.theirs_us) = (Some(pulse), self.tasks.now().mono_us);
             }
+            (Frame::Call(call), _) if call.version_min() > common.version.max(1) => {
+                return Err("a call of a later version");
+            }
             (Frame::Call(call), Stage::Open(_)) => common.exchange.handle_call(call, memory_bytes)?,
             (Frame::Answer(response), Stage::Open(_)) => {
                 common.exchange.handle_answer(response, common.lane_count_max)?

@@ -24,6 +24,10 @@ pub(super) async fn run(link_task: LinkTask, sites: Sites, purpose: Purpose) -> 
     let revision = link_task.common.lock().link.as_ref().map(|link| link.revision);
     link_task.until_open().await;
     loop {
+        let offered_version = link_task.common.lock().offered_version;
+        if link_task.version_max() > offered_version {
+            return Ending::Asked("the upgrade was finalized here, so the link connects again".to_owned());
+        }
         let (report, phase) = {
             let common = link_task.common.lock();
             (report(link_task.now(), &common, &sites, &purpose), common.phase.clone())

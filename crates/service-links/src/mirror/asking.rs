@@ -8,9 +8,10 @@ use crate::wire::Address;
 use bytes::Bytes;
 use contract::tasks::Asked;
 use kernel::catalog::Placement;
+use kernel::mirror::ancestry::Ancestry;
 use kernel::mirror::{self, MirrorError, SiteStatus, logs, state};
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::ShardId;
+use model::{Offset, PartitionId, ShardId};
 use std::collections::BTreeMap;
 
 /// A shard that stays busy this long ends the connection, so that the operator sees a reason.
@@ -100,6 +101,24 @@ pub(super) async fn ask_logs(link: &LinkTask, shard: ShardId, request: logs::Req
 
 pub(super) async fn ask_state(link: &LinkTask, shard: ShardId, request: state::Request) -> Result<state::Answer, Halt> {
     Pending::state(link, shard, request).state_answer(link).await
+}
+
+/// The ancestry and the end of each of these partitions that still exists, and that the link's user may read.
+pub(crate) async fn ancestries(
+    link: &LinkTask,
+    partitions: Vec<(ShardId, PartitionId)>,
+) -> Result<BTreeMap<PartitionId, (Ancestry, Offset)>, Halt> {
+    let mut by_shard = BTreeMap::<ShardId, Vec<PartitionId>>::new();
+    partitions.into_iter().for_each(|(shard, id)| by_shard.entry(shard).or_default().push(id));
+    let mut all = BTreeMap::new();
+    for (shard, ids) in by_shard {
+        let logs::Answer::Ancestries(found) = ask_logs(link, shard, logs::Request::Ancestries(ids.clone())).await?
+        else {
+            return Err(Halt::unfitting());
+        };
+        all.extend(ids.into_iter().zip(found).filter_map(|(id, found)| Some((id, found?))));
+    }
+    Ok(all)
 }
 
 /// The namespace's durable site status, and this site's producer prefix. Waits for a change that is under way.

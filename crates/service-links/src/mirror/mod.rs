@@ -9,6 +9,7 @@ mod receiver;
 mod roles;
 mod rounds;
 
+pub(crate) use asking::ancestries;
 pub(crate) use receiver::receive;
 
 use crate::definitions::Mirroring;
@@ -41,6 +42,7 @@ pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) 
             other: theirs.site_status,
             direction: mirroring.direction,
             has_met: has_met || theirs.has_met,
+            is_rolled_back: link.common.lock().rolled_back_term == Some(own.term),
         };
         let step = meeting.step();
         if matches!(step, Step::Join(_)) {

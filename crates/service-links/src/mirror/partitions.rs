@@ -7,16 +7,17 @@
 //! A round looks only at the partitions that have changed. The partitions take turns, so a long backlog starves none.
 //! Bound: one row for each partition of the namespace.
 
-use super::asking::{Pending, Retry, placement};
+use super::asking::{Pending, Retry, ancestries, placement};
 use crate::end::bundle::{self, Bundle, READS_MAX};
 use crate::end::link_task::{Backlog, Halt, LinkTask};
 use crate::wire::{Address, BatchRange, Call, Response};
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
 use kernel::catalog::Edition;
+use kernel::mirror::ancestry::ANCESTRIES_MAX;
 use kernel::mirror::logs::{self, Cursor, Lineage, ROWS_MAX};
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{Offset, PartitionId, ShardId};
+use model::{LeaderEpoch, Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -45,6 +46,8 @@ struct Row {
     next: Option<Offset>,
     /// The start that the mirror has been told.
     told_start: Offset,
+    /// The mirror knows the histories up to this leader epoch. `None` on a link without histories.
+    told_epoch: Option<LeaderEpoch>,
 }
 
 impl Partitions {
@@ -133,7 +136,8 @@ impl Partitions {
 
     fn track_end(&mut self, shard: ShardId, logs::End { topic, index, partition, lineage }: logs::End) {
         let (next, told_start) = self.rows.get(&partition).map(|row| (row.next, row.told_start)).unwrap_or_default();
-        let row = Row { address: Address { topic, index }, shard, lineage, next, told_start };
+        let told_epoch = self.rows.get(&partition).and_then(|row| row.told_epoch);
+        let row = Row { address: Address { topic, index }, shard, lineage, next, told_start, told_epoch };
         if !row.is_level() {
             self.due.insert(partition);
         }
@@ -144,9 +148,9 @@ impl Partitions {
     async fn align(&mut self, link: &LinkTask) -> Result<Vec<PartitionId>, Halt> {
         let unplaced: Vec<PartitionId> = self.due.iter().copied().filter(|id| self.rows[id].next.is_none()).collect();
         let mut placed = Vec::new();
-        for ids in unplaced.chunks(ALIGNED_MAX) {
-            let asked = ids.iter().map(|id| (self.rows[id].address, self.rows[id].lineage.encode())).collect();
-            let offsets = match link.call(Call::Align(asked)).await? {
+        for ids in unplaced.chunks(if link.has_histories() { ANCESTRIES_MAX } else { ALIGNED_MAX }) {
+            let (ids, call) = self.align_call(link, ids).await?;
+            let offsets = match link.call(call).await? {
                 Response::Aligned(offsets) if offsets.len() == ids.len() => offsets,
                 _ => return Err(Halt::unfitting()),
             };
@@ -156,6 +160,21 @@ impl Partitions {
             }
         }
         Ok(placed)
+    }
+
+    /// The call that aligns these partitions, and those of them that it names. A deleted partition has no ancestry.
+    async fn align_call(&mut self, link: &LinkTask, ids: &[PartitionId]) -> Result<(Vec<PartitionId>, Call), Halt> {
+        let lineage = |row: &Row| (row.address, row.lineage.encode());
+        if !link.has_histories() {
+            return Ok((ids.to_vec(), Call::Align(ids.iter().map(|id| lineage(&self.rows[id])).collect())));
+        }
+        let found = ancestries(link, ids.iter().map(|id| (self.rows[id].shard, *id)).collect()).await?;
+        let mut asked = Vec::new();
+        for (id, (ancestry, _)) in &found {
+            self.rows.entry(*id).and_modify(|row| row.told_epoch = Some(ancestry.epoch));
+            asked.push((lineage(&self.rows[id]), ancestry.encode()));
+        }
+        Ok((found.into_keys().collect(), Call::AlignHistories(asked)))
     }
 
     /// Drops the rows that the catalog lacks, unless their records are due. A read tells about those rows.
@@ -214,6 +233,9 @@ impl Partitions {
                 }
                 Some(_) => return Err(Halt::unfitting()),
             };
+            if row.told_epoch.is_some_and(|epoch| bundle::has_later_epoch(&chunks, epoch)) {
+                return Err(Halt::Outdated);
+            }
             let before = row.next.unwrap_or_default();
             let start = row.lineage.start;
             if before < from {

@@ -17,6 +17,7 @@ use kernel::auth::access::is_administrator;
 use kernel::auth::{ACCESS, mirrored, registry};
 use kernel::catalog::Placement;
 use kernel::mirror::SiteRole;
+use kernel::mirror::ancestry::{Ancestry, Position};
 use kernel::mirror::logs::{self, Aligned, Append, Batches, Divergence, Lineage};
 use kernel::mirror::state::{self, ChangeChunk, PAGE_BYTES};
 use kernel::{Command, Reply};
@@ -31,6 +32,8 @@ const USER_PAUSE_MS: u64 = 50;
 /// A warning names this many local users.
 const KEPT_NAMES_MAX: usize = 5;
 
+/// Far more shards than a site can have.
+const SHARDS_MAX: u32 = 65_536;
 const FRESH_COPY: &str = "a fresh copy";
 const IMPORTED_USERS: &str = "imported users";
 const LOCAL_USERS: &str = "local users";
@@ -46,6 +49,12 @@ struct Follower<'a> {
     fenced: BTreeSet<ShardId>,
     listed: BTreeSet<ShardId>,
     kept_names: BTreeSet<Arc<str>>,
+    /// The primary's latest positions. They are stored only with a change: a primary site that has lost nothing but
+    /// records of topics may go on, because those records become orphans here.
+    unstored_positions: BTreeMap<ShardId, Position>,
+    /// This site has stored no position in this term. It stores the first one at once, which exposes a site that is
+    /// restored to its days as a mirror, and takes the same term again.
+    is_new_term: bool,
 }
 
 /// Answers calls for as long as the connection lasts.
@@ -62,6 +71,8 @@ pub(crate) async fn receive(link: LinkTask, sites: Sites) -> Result<Infallible, 
                     fenced: Default::default(),
                     listed: Default::default(),
                     kept_names: Default::default(),
+                    unstored_positions: Default::default(),
+                    is_new_term: false,
                 });
             }
             Call::Append(_) => calls.extend(std::iter::from_fn(|| link.common.lock().exchange.take_records())),
@@ -106,30 +117,74 @@ impl Follower<'_> {
         }
         match call {
             Call::Lead { .. } => {}
-            Call::Align(partitions) => return self.align(partitions).await.map(Response::Aligned),
+            Call::Align(partitions) => {
+                let partitions = partitions.into_iter().map(|partition| (partition, Ancestry::default().encode()));
+                return self.align(partitions.collect()).await.map(Response::Aligned);
+            }
+            Call::AlignHistories(partitions) => return self.align(partitions).await.map(Response::Aligned),
+            Call::Applied => {
+                let answer =
+                    ask_logs(self.link, self.link.home_shard(), logs::Request::Applied { term: self.term }).await?;
+                let logs::Answer::Applied(positions) = answer else { return Err(Halt::unfitting()) };
+                self.is_new_term = positions.is_empty();
+                return Ok(Response::Applied(positions));
+            }
+            Call::Position { shard, position } if shard.0 < SHARDS_MAX => {
+                self.unstored_positions.insert(shard, position);
+                if std::mem::take(&mut self.is_new_term) {
+                    self.store_positions().await?;
+                }
+            }
+            Call::RolledBack => self.link.change(|common| common.rolled_back_term = Some(self.term)),
             Call::Inventory => return self.inventory().await,
             Call::Apply { chunks, record_count } => self.apply(chunks, record_count).await?,
             Call::Users(chunk) => self.import_users(&chunk).await,
-            Call::Append(_) | Call::Prepare(_) | Call::Copy(_) => return Err(Halt::unfitting()),
+            Call::Append(_) | Call::Prepare(_) | Call::Copy(_) | Call::Resume(_) | Call::Position { .. } => {
+                return Err(Halt::unfitting());
+            }
         }
         Ok(Response::Done)
+    }
+
+    /// Submits the request at once, so that it can share a sync with the caller's next request to the home shard.
+    fn store_positions(&mut self) -> impl Future<Output = Result<(), Halt>> + use<> {
+        let link = self.link.clone();
+        let positions = Vec::from_iter(std::mem::take(&mut self.unstored_positions));
+        let pending = (!positions.is_empty())
+            .then(|| Pending::logs(&link, link.home_shard(), logs::Request::SetApplied { term: self.term, positions }));
+        async move {
+            match pending {
+                Some(pending) => pending.logs_answer(&link).await.map(drop),
+                None => Ok(()),
+            }
+        }
+    }
+
+    fn align_request(&self, partitions: Vec<(PartitionId, Lineage, Ancestry)>) -> logs::Request {
+        if self.link.has_histories() {
+            return logs::Request::AlignHistories { term: self.term, partitions };
+        }
+        let partitions = partitions.into_iter().map(|(id, lineage, _)| (id, lineage)).collect();
+        logs::Request::Align { term: self.term, partitions }
     }
 
     fn placement(&self, address: Address) -> Option<Placement> {
         placement(&self.link.catalog(), &self.link.ctx(), address)
     }
 
-    async fn align(&self, partitions: Vec<(Address, Bytes)>) -> Result<Vec<Option<Offset>>, Halt> {
-        let mut by_shard = BTreeMap::<ShardId, (Vec<usize>, Vec<(PartitionId, Lineage)>)>::new();
-        for (at, (address, lineage)) in partitions.iter().enumerate() {
+    async fn align(&self, partitions: Vec<((Address, Bytes), Bytes)>) -> Result<Vec<Option<Offset>>, Halt> {
+        let mut by_shard = BTreeMap::<ShardId, (Vec<usize>, Vec<_>)>::new();
+        for (at, ((address, lineage), ancestry)) in partitions.iter().enumerate() {
             if let Some(Placement { partition, shard, .. }) = self.placement(*address) {
                 let (places, asked) = by_shard.entry(shard).or_default();
                 places.push(at);
-                asked.push((partition, Lineage::decode(lineage).ok_or_else(Halt::unfitting)?));
+                let decoded = Lineage::decode(lineage).zip(Ancestry::decode(ancestry));
+                let (lineage, ancestry) = decoded.ok_or_else(Halt::unfitting)?;
+                asked.push((partition, lineage, ancestry));
             }
         }
         let ask = |(shard, (places, partitions)): (ShardId, (Vec<usize>, Vec<_>))| {
-            let request = logs::Request::Align { term: self.term, partitions: partitions.clone() };
+            let request = self.align_request(partitions.clone());
             (places, partitions, Pending::logs(self.link, shard, request))
         };
         let mut offsets = vec![None; partitions.len()];
@@ -137,12 +192,13 @@ impl Follower<'_> {
             let logs::Answer::Aligned(results) = pending.logs_answer(self.link).await? else {
                 return Err(Halt::unfitting());
             };
-            for ((at, (partition, lineage)), result) in places.into_iter().zip(asked).zip(results) {
+            for ((at, (partition, lineage, ancestry)), result) in places.into_iter().zip(asked).zip(results) {
                 offsets[at] = match result {
                     Ok(Aligned::From { next, .. }) => Some(next),
                     Ok(Aligned::Recopy { why, has_orphans }) => {
-                        self.warn_of_recopy(partitions[at].0, why);
-                        Some(self.recopy(partitions[at].0, partition, lineage, has_orphans).await?)
+                        let ((address, _), _) = partitions[at];
+                        self.warn_of_recopy(address, why);
+                        Some(self.recopy(address, partition, lineage, ancestry, has_orphans).await?)
                     }
                     Err(logs::Error::NotFound) => None,
                     Err(error) => return Err(halt_of(error)),
@@ -168,6 +224,7 @@ impl Follower<'_> {
         address: Address,
         old: PartitionId,
         lineage: Lineage,
+        ancestry: Ancestry,
         has_orphans: bool,
     ) -> Result<Offset, Halt> {
         let link = self.link;
@@ -181,7 +238,7 @@ impl Follower<'_> {
                 None => retry.pause(link, "a new partition is still unknown").await?,
             }
         };
-        let request = logs::Request::Align { term: self.term, partitions: vec![(partition, lineage)] };
+        let request = self.align_request(vec![(partition, lineage, ancestry)]);
         let logs::Answer::Aligned(mut results) = ask_logs(link, shard, request).await? else {
             return Err(Halt::unfitting());
         };
@@ -220,6 +277,7 @@ impl Follower<'_> {
     async fn apply(&mut self, chunks: Vec<ChangeChunk>, records: u64) -> Result<(), Halt> {
         let link = self.link;
         let bytes = chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
+        let storing = chunks.iter().any(ChangeChunk::changes_objects).then(|| self.store_positions());
         let mut pending = Vec::new();
         for (shard, chunks) in by_shard(link, chunks) {
             // A shard that has got its first partition since the comparison has nothing to compare.
@@ -231,6 +289,9 @@ impl Follower<'_> {
             } else {
                 pending.push(Pending::state(link, shard, state::Request::Apply(chunks)));
             }
+        }
+        if let Some(storing) = storing {
+            storing.await?;
         }
         for pending in pending {
             pending.state_answer(link).await?;
@@ -305,6 +366,7 @@ impl Follower<'_> {
             let kept = kept.into_iter().filter(|name| access.user(name).is_none_or(|user| !is_administrator(user)));
             self.kept_names.extend(kept.take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
             let Some(input) = input else { return Ok(()) };
+            self.store_positions().await.map_err(|_| "the vhost's shard is not available")?;
             match link.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {
                 Reply::Coordinated(Ok(answer)) => match registry::read_answer(&answer) {
                     Ok(_) => continue,

@@ -18,6 +18,9 @@ use kernel::mirror::SiteRole::{Mirror, Primary};
 use kernel::mirror::{SiteId, SiteStatus};
 
 const NO_PRIMARY: &str = "the link's source is an empty mirror; promote that site, or reverse the link";
+const ROLLED_BACK: &str = "the home site has gone back in time, as after a restore, and the mirror has newer queues, \
+    users, definitions or positions; run `polylog link promote --force` at the mirror to keep them, or at the home \
+    site to replace them. The other site keeps its further records as orphans";
 /// A link refuses a higher term. A term never falls, so the last number would prevent every later promotion.
 const TERM_MAX: u64 = 1 << 32;
 
@@ -31,6 +34,8 @@ pub(super) struct Meeting {
     pub direction: Direction,
     /// The link has joined these two sites before, so both hold the same namespace.
     pub has_met: bool,
+    /// The primary site has gone back in time, behind changes that its mirror has.
+    pub is_rolled_back: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,14 +49,14 @@ pub(super) enum Step {
     Follow,
     /// Both sites are mirrors of a third site.
     Idle,
-    /// Two sites have begun the same term.
+    /// Two sites have begun the same term, or the primary site is rolled back. An operator must choose.
     Split,
     Refuse(String),
 }
 
 impl Meeting {
     pub fn step(&self) -> Step {
-        let Meeting { own_id, other_id, own, other, direction, has_met } = *self;
+        let Meeting { own_id, other_id, own, other, direction, has_met, is_rolled_back } = *self;
         if other.term > TERM_MAX.max(own.term) {
             return Step::Refuse(format!("the other site names the impossible term {}; check that site", other.term));
         }
@@ -84,7 +89,7 @@ impl Meeting {
         }
         if other.term == own.term {
             return match (own.role, other.role) {
-                _ if own.primary != other.primary => Step::Split,
+                _ if own.primary != other.primary || is_rolled_back => Step::Split,
                 (Mirror, Mirror) => Step::Idle,
                 (Mirror, _) => Step::Follow,
                 (_, Mirror) => Step::Lead,
@@ -120,6 +125,9 @@ impl Meeting {
 
     /// The advice for [`Step::Split`].
     pub fn split(&self) -> String {
+        if self.is_rolled_back {
+            return ROLLED_BACK.to_owned();
+        }
         format!(
             "two sites believe that they are home in term {}, and both accept writes; run `polylog link promote \
              --force` at the site that shall stay home, and the other site keeps its new records as orphans",
@@ -145,8 +153,26 @@ mod tests {
     fn settle(mut a: SiteStatus, mut b: SiteStatus, has_met: bool) -> ([SiteStatus; 2], [Step; 2]) {
         for _ in 0..10 {
             let steps = [
-                Meeting { own_id: A, other_id: B, own: a, other: b, direction: Direction::Out, has_met }.step(),
-                Meeting { own_id: B, other_id: A, own: b, other: a, direction: Direction::In, has_met }.step(),
+                Meeting {
+                    own_id: A,
+                    other_id: B,
+                    own: a,
+                    other: b,
+                    direction: Direction::Out,
+                    has_met,
+                    is_rolled_back: false,
+                }
+                .step(),
+                Meeting {
+                    own_id: B,
+                    other_id: A,
+                    own: b,
+                    other: a,
+                    direction: Direction::In,
+                    has_met,
+                    is_rolled_back: false,
+                }
+                .step(),
             ];
             let before = [a, b];
             for (site_status, step) in [&mut a, &mut b].into_iter().zip(&steps) {

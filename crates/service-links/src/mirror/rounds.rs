@@ -7,10 +7,12 @@
 //! 1. Removals follow records: a round's closing chunks leave behind all of its records.
 //! 2. The primary site gives the next term away only after the mirror has confirmed two complete rounds, both of which
 //!    began after every shard had stopped.
+//! 3. The mirror learns the position of every change but a topic's records. A primary site that lacks one of those
+//!    positions has gone back in time, and sends nothing: only records can be kept as orphans.
 //!
 //! Source: `kernel::mirror::state`.
 
-use super::asking::{self, Pending, ask_state, by_shard, change_site_status};
+use super::asking::{self, Pending, ask_logs, ask_state, by_shard, change_site_status};
 use super::partitions::Partitions;
 use crate::end::exchange::Load;
 use crate::end::link_task::{Halt, LinkTask, Phase, Sites};
@@ -18,7 +20,7 @@ use crate::wire::{Call, Response};
 use kernel::Command;
 use kernel::auth::{ACCESS, mirrored};
 use kernel::mirror::state::{self, ChangeChunk, PAGE_BYTES, RoundEnd};
-use kernel::mirror::{SiteRole, SiteStatus};
+use kernel::mirror::{SiteRole, SiteStatus, logs};
 use model::ShardId;
 use model::planted::{Bug, planted};
 use std::collections::BTreeSet;
@@ -83,6 +85,12 @@ impl Leader<'_> {
     async fn run(&mut self) -> Result<(), Halt> {
         let link = self.link;
         link.call(Call::Lead { term: self.site_status.term }).await?;
+        if link.has_histories() && self.is_rolled_back().await? {
+            link.call(Call::RolledBack).await?;
+            link.change(|common| common.rolled_back_term = Some(self.site_status.term));
+            return Err(Halt::Outdated);
+        }
+        send_position(link, link.home_shard()).await?;
         self.partitions.align_all(link).await?;
         self.compare().await?;
         // The complete rounds in a row since this end has stopped the site.
@@ -117,6 +125,20 @@ impl Leader<'_> {
             };
             link.task.sleep_until(began.mono_us_after_ms(pause_ms)).await;
         }
+    }
+
+    async fn is_rolled_back(&self) -> Result<bool, Halt> {
+        let Response::Applied(positions) = self.link.call(Call::Applied).await? else { return Err(Halt::unfitting()) };
+        for (shard, position) in positions {
+            let exists = shard.0 < self.link.catalog().shard_count().max(1);
+            if !exists
+                || ask_logs(self.link, shard, logs::Request::HasReached(position)).await?
+                    != logs::Answer::HasReached(true)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn is_time_to_stop(&self) -> bool {
@@ -210,6 +232,10 @@ impl Leader<'_> {
             let state::Answer::Page(page) = pending.state_answer(self.link).await? else {
                 return Err(Halt::unfitting());
             };
+            if page.chunks.iter().chain(page.end.iter().flat_map(|end| &end.closing)).any(ChangeChunk::changes_objects)
+            {
+                send_position(self.link, shard).await?;
+            }
             send_chunks(self.link, page.chunks, page.record_count).await?;
             match page.end {
                 Some(end) => return Ok(end),
@@ -227,14 +253,27 @@ impl Leader<'_> {
             if let Some(input) = marking {
                 drop(self.link.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }));
             }
+            send_position(self.link, ShardId::META).await?;
             self.link.post(Call::Users(chunk), Load::default()).await?;
         }
     }
 }
 
+/// Pages and catalogs hold only durable changes, so the shard's present position covers all that this end has read.
+async fn send_position(link: &LinkTask, shard: ShardId) -> Result<(), Halt> {
+    if !link.has_histories() {
+        return Ok(());
+    }
+    let logs::Answer::Position(position) = ask_logs(link, shard, logs::Request::Position).await? else {
+        return Err(Halt::unfitting());
+    };
+    link.post(Call::Position { shard, position }, Load::default()).await
+}
+
 /// Sends chunks in their order, in calls of about a page. The last call counts the records.
 async fn send_chunks(link: &LinkTask, chunks: Vec<ChangeChunk>, record_count: u64) -> Result<(), Halt> {
-    let mut chunks = chunks.into_iter().peekable();
+    let has_histories = link.has_histories();
+    let mut chunks = chunks.into_iter().filter(|chunk| has_histories || !chunk.needs_format_5()).peekable();
     while chunks.peek().is_some() {
         let mut page = Vec::new();
         let mut bytes = 0;

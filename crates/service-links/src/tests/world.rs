@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use contract::{Event, Peer, Session, Stream, Submission, login};
 use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::mirror::SiteId;
+use kernel::mirror::ancestry::HistoryId;
 use kernel::shard::ShardConfig;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{self, HEADER_BYTES, NewRecord, Numbering, Records};
@@ -52,7 +53,8 @@ pub fn client() -> Ctx {
 
 impl TestSite {
     fn new(id: SiteId, shard_count: u32, now: Now) -> TestSite {
-        let config = ShardConfig { shard_count, producer_prefix: id.0[0].into(), ..ShardConfig::default() };
+        let history = HistoryId(u64::from(id.0[0]) << 32);
+        let config = ShardConfig { shard_count, history, producer_prefix: id.0[0].into(), ..ShardConfig::default() };
         let shards = Shards::new(now, config, || vec![crate::coordinator()]);
         let mut site = TestSite { id, shards, end: None, arriving: VecDeque::new(), input: BytesMut::new() };
         site.start(now);

@@ -15,7 +15,7 @@
 //! Invariants:
 //! 1. `Hello` and `Bye` keep their layout in every version, so that any two versions can explain a mismatch.
 //! 2. Any other change of a layout needs a new version. Sites upgrade at different times.
-//! 3. No frame holds an id that only one site knows. A partition is its topic's id and its index.
+//! 3. No site needs to understand an id of the other site. A partition is its topic's id and its index.
 
 mod codec;
 #[cfg(test)]
@@ -27,15 +27,19 @@ use bytes::{Bytes, BytesMut};
 use codec::{Field, Reader, Writer, choice, record};
 use contract::login::Secret;
 use kernel::api::command::Compaction;
+use kernel::mirror::ancestry::{HistoryId, Position};
+use kernel::mirror::copies::Resumed;
 use kernel::mirror::state::{ChangeChunk, TargetShard};
 use kernel::mirror::{SiteId, SiteRole, SiteStatus};
-use model::{Offset, TopicId};
+use model::{Offset, ShardId, TopicId};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The versions of the protocol that this program speaks.
-pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=1;
+pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
+/// From this version on, positions name their histories. A site offers it once its data has format 5.
+pub(crate) const HISTORIES_VERSION: u16 = 2;
 /// Opens every `Hello`.
 pub(crate) const MAGIC: [u8; 16] = *b"polylog sitelink";
 /// The bound of a frame before the login: a password, or a token in its place.
@@ -161,6 +165,19 @@ pub(crate) enum Call {
     Prepare(Vec<Offer>),
     /// Answered with `Copied`.
     Copy(Vec<BatchRange>),
+    /// From version 2 on, like all later calls. `Align` with each partition's encoded ancestry.
+    AlignHistories(Vec<((Address, Bytes), Bytes)>),
+    /// Asks which positions of the primary's shards the mirror has applied in this term. Answered with `Applied`.
+    Applied,
+    /// The following chunks and users are no newer than this position of the primary's shard.
+    Position {
+        shard: ShardId,
+        position: Position,
+    },
+    /// The primary site lacks a position of `Applied`, and sends nothing more in this term.
+    RolledBack,
+    /// A copy asks where these partitions of prepared topics continue. Answered with `Resumed`.
+    Resume(Vec<SourceLog>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,6 +195,20 @@ pub(crate) enum Response {
     Prepared(Vec<Prepared>),
     /// The partitions that have not taken all their records.
     Copied(Vec<Stall>),
+    Applied(Vec<(ShardId, Position)>),
+    /// Each partition is in one of the lists.
+    Resumed {
+        resumed: Vec<(Address, Resumed)>,
+        stalls: Vec<Stall>,
+    },
+}
+
+/// A source partition of a copy, with its encoded ancestry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SourceLog {
+    pub address: Address,
+    pub ancestry: Bytes,
+    pub end: Offset,
 }
 
 /// The offsets `from..next` of one partition, with their stored batches.
@@ -239,6 +270,11 @@ choice!(Call {
     5 => Users(chunk),
     6 => Prepare(offers),
     7 => Copy(ranges),
+    8 => AlignHistories(partitions),
+    9 => Applied,
+    10 => Position { shard, position },
+    11 => RolledBack,
+    12 => Resume(logs),
 });
 choice!(Response {
     0 => Done,
@@ -247,6 +283,8 @@ choice!(Response {
     3 => Inventory { chunks, is_last },
     4 => Prepared(rows),
     5 => Copied(stalls),
+    6 => Applied(positions),
+    7 => Resumed { resumed, stalls },
 });
 choice!(Purpose { 0 => Mirror(mirroring), 1 => Copy(copying) });
 choice!(Prepared { 0 => Positions(offsets), 1 => Refused(why) });
@@ -280,6 +318,11 @@ record!(Offer {
 });
 record!(Compaction { lag_ms_min, lag_ms_max, tail_ms_max, tombstone_ms, dirty_permille_min });
 record!(Stall { address, why });
+record!(SourceLog { address, ancestry, end });
+record!(Resumed { position, until, has_diverged });
+record!(Position { history, offset });
+record!(HistoryId { 0 });
+record!(ShardId { 0 });
 record!(Secret { 0 });
 record!(SiteId { 0 });
 record!(TopicId { 0 });
@@ -328,6 +371,24 @@ impl Frame {
         match Frame::take(&mut reader).filter(|_| reader.is_done()) {
             Some(frame) => Ok(Some((frame, reader.memory_bytes.max(FRAME_BYTES_MIN)))),
             None => Err(FrameError::Malformed { at: reader.at }),
+        }
+    }
+}
+
+impl Call {
+    pub fn version_min(&self) -> u16 {
+        match self {
+            Call::Lead { .. }
+            | Call::Align(_)
+            | Call::Inventory
+            | Call::Apply { .. }
+            | Call::Append(_)
+            | Call::Users(_)
+            | Call::Prepare(_)
+            | Call::Copy(_) => 1,
+            Call::AlignHistories(_) | Call::Applied | Call::Position { .. } | Call::RolledBack | Call::Resume(_) => {
+                HISTORIES_VERSION
+            }
         }
     }
 }

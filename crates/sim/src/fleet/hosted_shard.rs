@@ -232,7 +232,9 @@ impl HostedShard {
         around.sightings.saw_if(loaded.wal_from() > Lsn(1), "take-over from a checkpoint");
         let text = format_args!("shard {id} opens epoch {epoch} at frame {recovered}");
         around.clock.record(70, [id.0.into(), epoch.0.into(), recovered.0], text);
-        let mut shard = Shard::open(self.config.clone(), *loaded, log, around.settings.all_coordinators(), now)
+        let history = around.settings.history(model::partitioner::stable_hash(&now.mono_us.to_le_bytes()));
+        let config = ShardConfig { history, ..self.config.clone() };
+        let mut shard = Shard::open(config, *loaded, log, around.settings.all_coordinators(), now)
             .map_err(|error| End::Damaged(format!("{error:?}")))?;
         if let Some(corrupt) = shard.damage().next() {
             return Err(End::Damaged(corrupt.to_string()));

@@ -84,10 +84,14 @@ pub fn it(run: &Run, report: &mut Report) {
 }
 
 /// `cargo xtask stores`: runs the tests of buckets against versitygw, and checks that the node refuses Garage.
-/// The table of damage, which brings its own store, runs here too.
+/// The table of damage, which brings its own store, runs here too, and so does the whole table of rollbacks.
 pub fn other_stores(workspace: &Workspace, whole: &mut Report) {
     let sound = ["bucket", "tier", "cluster", "a_real_store", "--skip", "garage"];
-    for (server, filters) in [(VERSITYGW, &sound[..]), (GARAGE, &["--ignored", "garage", "damage::"])] {
+    for (server, filters) in [
+        (VERSITYGW, &sound[..]),
+        (VERSITYGW, &["--ignored", "rollbacks::"]),
+        (GARAGE, &["--ignored", "garage", "damage::"]),
+    ] {
         let mut report = Report::new(workspace.policy);
         for test in tests(checked::everything(workspace), &mut report).iter().filter(|test| uses_store(test)) {
             let mut command = libtest::command(test);

@@ -9,6 +9,7 @@ use crate::remote::api::{Shown, parse};
 use crate::terminal::output::{Column, Output, plain};
 use crate::terminal::prompt::{confirm, set_confirmed};
 use clap::{Args, Subcommand};
+use ops::admin::links::shapes::Site;
 use ops::admin::links::{OrphanRecord, OrphanRecords, OrphanSet, OrphansPublished};
 use ops::text::counted;
 use serde_json::json;
@@ -69,6 +70,7 @@ struct Publisher<'a> {
     place: &'a InNamespace,
     published: u64,
     failed: u64,
+    conflicts: u64,
     first_error: Option<String>,
 }
 
@@ -77,18 +79,24 @@ impl OrphansCommand {
         match self {
             OrphansCommand::List(place) => place.api.list("orphans", &place.parameter(), COLUMNS),
             OrphansCommand::Export(chosen) => {
+                let path = format!("site?{}", chosen.place.parameter());
+                let site: Site = parse(chosen.place.api.call("the site", "GET", &path, None)?)?;
+                for user in site.local_users {
+                    tell!("not exported: user {}, which only this site has; create it at the home", plain(&user));
+                }
                 let mut out = Output::new(true);
                 chosen.read(&chosen.sets()?, |records| records.iter().try_for_each(|record| out.line(record)))?;
                 out.flush()
             }
             OrphansCommand::Republish(Republish { file, chosen }) => {
-                let mut publisher = Publisher { place: &chosen.place, published: 0, failed: 0, first_error: None };
+                let mut publisher =
+                    Publisher { place: &chosen.place, published: 0, failed: 0, conflicts: 0, first_error: None };
                 if let Some(file) = file {
                     publisher.publish_file(file)?;
                 } else {
                     let sets = chosen.sets()?;
                     chosen.read(&sets, |records| publisher.publish(records))?;
-                    if publisher.failed == 0 {
+                    if publisher.failed == 0 && publisher.conflicts == 0 {
                         // The home site has every record now, so the release loses nothing.
                         set_confirmed();
                         chosen.release(&sets)?;
@@ -173,9 +181,13 @@ impl Publisher<'_> {
         let path = format!("orphans/publish?{}", self.place.parameter());
         let subject = self.tally();
         let answer = self.place.api.call(&subject, "POST", &path, Some(&json!({ "records": records })))?;
-        let OrphansPublished { published, failures } = parse(answer)?;
+        let OrphansPublished { published, failures, conflicts } = parse(answer)?;
         let mut out = Output::new(true);
         self.published += published;
+        for conflict in conflicts {
+            self.conflicts += 1;
+            tell!("conflict: {}", plain(&conflict.error));
+        }
         for failure in failures {
             self.failed += 1;
             self.first_error.get_or_insert(failure.error);
@@ -185,12 +197,19 @@ impl Publisher<'_> {
     }
 
     fn tally(&self) -> String {
-        format!("published {}", counted(self.published, "orphan"))
+        let published = format!("published {}", counted(self.published, "orphan"));
+        match self.conflicts {
+            0 => published,
+            count => format!("{published}, and left out {}", counted(count, "conflict")),
+        }
     }
 
     fn finish(self) -> Result<(), CommandError> {
         let Some(why) = &self.first_error else {
-            return self.place.api.report(&json!({ "published": self.published }), std::iter::once(self.tally()));
+            return self.place.api.report(
+                &json!({ "published": self.published, "conflicts": self.conflicts }),
+                std::iter::once(self.tally()),
+            );
         };
         let tally = self.tally();
         let failed = self.failed;

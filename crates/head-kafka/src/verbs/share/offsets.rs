@@ -90,9 +90,10 @@ fn offsets_of(task: &Task, ledgers: &Ledgers, wanted: Option<Vec<WantedTopic>>) 
         let offset = |partition_index| {
             let ledger = ledgers.get(topic_name.as_str()).and_then(|all| all.get(&partition_index));
             let place = topic.and_then(|topic| map::place(&catalog, topic, partition_index));
+            let gaps = topic.map(|topic| catalog.gaps_at(topic, partition_index as u32)).unwrap_or_default();
             OffsetOfPartition {
                 partition_index,
-                start_offset: ledger.map_or(-1, |ledger| map::offset(ledger.floor)),
+                start_offset: ledger.map_or(-1, |ledger| gaps.skip(ledger.floor.0) as i64),
                 leader_epoch: place.map_or(0, |place| place.leader_epoch),
                 lag: ledger.map_or(-1, |ledger| (ledger.backlog + ledger.leased) as i64),
                 error_code: denial.map_or(0, ErrorCode::number),

@@ -24,6 +24,7 @@
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
 //! 18 stamp          is own u8 | salt | count
 //! 19 unseen pair    coordinator u8 | key bytes | fork
+//! 20 unseen definition   fork | its deletion, as a chunk
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
 //! ends: source text | 0 and a queue's name text, 1 and an exchange's name text, or 2 and a topic's id 16 B
@@ -54,6 +55,9 @@ use std::sync::Arc;
 
 const NOWHERE: NamespaceId = NamespaceId(0);
 pub(crate) const STAMP_KIND: u8 = 18;
+pub(crate) const UNSEEN_DEFINITION_KIND: u8 = 20;
+pub(crate) const PAIR_KIND: u8 = 14;
+pub(crate) const FORK_KIND: u8 = 15;
 
 /// One chunk, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +121,11 @@ pub(crate) enum Change {
     Unseen {
         which: u8,
         key: Bytes,
+        fork: u64,
+    },
+    /// The primary has never had the mirror's definition that this encoded deletion names.
+    UnseenDefinition {
+        deletion: Bytes,
         fork: u64,
     },
 }
@@ -261,14 +270,14 @@ impl Change {
                 }
             }
             Change::KvPair { which, pair, account } => {
-                begin(out, 14).push(*which);
+                begin(out, PAIR_KIND).push(*which);
                 put_bytes(out, &pair.key);
                 if let Some(value) = &pair.value {
                     put_text(out, account.as_deref().unwrap_or_default());
                     out.extend_from_slice(value);
                 }
             }
-            Change::Fork(fork) => write_u64(begin(out, 15), *fork),
+            Change::Fork(fork) => write_u64(begin(out, FORK_KIND), *fork),
             Change::Has { digest, deletion } => {
                 begin(out, 16).extend(digest.to_le_bytes());
                 // A deletion holds no further chunk.
@@ -277,6 +286,10 @@ impl Change {
             Change::HasQueue(row) => row.put(begin(out, 17)),
             Change::Stamp { stamp, is_own } => {
                 put_numbers(begin(out, STAMP_KIND), [u64::from(*is_own), stamp.salt, stamp.count]);
+            }
+            Change::UnseenDefinition { deletion, fork } => {
+                write_u64(begin(out, UNSEEN_DEFINITION_KIND), *fork);
+                out.extend_from_slice(deletion);
             }
             Change::Unseen { which, key, fork } => {
                 begin(out, 19).push(*which);
@@ -334,20 +347,23 @@ fn read_change(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Change, FormatE
             Change::Ledger { topic, index, group, snapshot: Some(snapshot) }
         }
         13 => Change::Ledger { topic: TopicId(fields.id()), index: fields.u32(), group: fields.text(), snapshot: None },
-        14 => {
+        PAIR_KIND => {
             let which = fields.u8();
             let key = read_bytes(fields);
             let account = (!fields.is_empty()).then(|| fields.text());
             let value = account.is_some().then(|| Bytes::copy_from_slice(fields.rest()));
             Change::KvPair { which, pair: KvPair { key, value }, account: account.filter(|name| !name.is_empty()) }
         }
-        15 => Change::Fork(fields.varint()),
+        FORK_KIND => Change::Fork(fields.varint()),
         17 => Change::HasQueue(QueueRow::read(fields)),
         STAMP_KIND => Change::Stamp {
             is_own: fields.varint() != 0,
             stamp: Stamp { salt: fields.varint(), count: fields.varint() },
         },
         19 => Change::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
+        UNSEEN_DEFINITION_KIND => {
+            Change::UnseenDefinition { fork: fields.varint(), deletion: Bytes::copy_from_slice(fields.rest()) }
+        }
         0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
         kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),
     })

@@ -16,11 +16,12 @@ use crate::journal::Journal;
 use crate::limits::backpressure::{Refusal, STALLED_RETRY_MS};
 use crate::log::append::{self, Decision};
 use crate::log::partition::Partition;
-use crate::mirror::copies::{Answer, Append, Error, Request, Source};
+use crate::mirror::ancestry::{HISTORIES_MAX, HistoryId, Position};
+use crate::mirror::copies::{Answer, Append, Error, Request, Resume, Resumed, Source};
 use crate::mirror::{self, SiteRole};
 use crate::shard::queues::Queues;
 use crate::tables::account_usage::AccountUsage;
-use crate::tables::copy_positions::{COPY_POSITIONS, CopyPositions, Key, ROW_BYTES};
+use crate::tables::copy_positions::{COPY_HISTORIES, COPY_POSITIONS, CopyHistories, CopyPositions, Key, ROW_BYTES};
 use model::batch::{self, Keys};
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, RequestId};
@@ -39,6 +40,7 @@ pub(super) fn handle(
 ) {
     let answer = match request {
         Request::Append(request) => append(now, journal, queues, ctx, request).map(|()| Answer::Appended),
+        Request::Resume(request) => resume(journal, ctx, request).map(Answer::Resumed),
         Request::Positions(asked) => {
             let position = |(id, source): &(PartitionId, Source)| {
                 Ok(stored(journal, &key_of(target(journal, ctx, *id)?, *source)).unwrap_or_default())
@@ -88,6 +90,73 @@ fn stored(journal: &Journal, key: &Key) -> Option<Offset> {
     journal.state().machine::<CopyPositions>(COPY_POSITIONS)?.rows().get(key).copied()
 }
 
+fn resume(journal: &mut Journal, ctx: &Ctx, request: &Resume) -> Result<Resumed, Error> {
+    let partition = target(journal, ctx, request.partition)?;
+    let hosted = partition.hosted.clone();
+    let index = partition.index;
+    let key = |history| Key::of(hosted.topic, index, Source::in_history(request.topic, request.index, history));
+    let list_key = key(HistoryId::UNKNOWN);
+    let list = journal.state().machine::<CopyHistories>(COPY_HISTORIES).and_then(|all| all.rows().get(&list_key));
+    let left_at = |history| list?.iter().find(|left| left.history == history).map(|left| left.offset);
+    let reached = |history| stored(journal, &key(history)).or_else(|| left_at(history));
+
+    let ranges = request.ancestry.ranges();
+    let newest_shared = || {
+        ranges.iter().rev().find_map(|(history, offsets)| {
+            let offset = reached(*history).filter(|offset| *offset >= offsets.start)?;
+            let has_other_successor = offset == offsets.end && left_at(*history).is_some();
+            Some((offset.min(offsets.end), offset > offsets.end || has_other_successor))
+        })
+    };
+    // A position from before format 5 is a bare offset. It holds for the first ancestry that arrives.
+    let bare = stored(journal, &list_key).filter(|_| list.is_none()).map(|offset| (offset, false));
+    let (offset, has_diverged) = bare.or_else(newest_shared).unwrap_or_default();
+    let begun = &ranges[..ranges.partition_point(|(_, offsets)| offsets.start <= offset)];
+    let ((history, offsets), earlier) = begun.split_last().ok_or(Error::Refused(PublishError::Malformed))?;
+    let resumed = Resumed { position: Position { history: *history, offset }, until: offsets.end, has_diverged };
+    // The source forgets a history without records, so nothing would ever remove a position in that history.
+    if offsets.start >= request.end {
+        return Ok(Resumed { until: offset, ..resumed });
+    }
+    if list.is_some() && stored(journal, &key(*history)) == Some(offset) {
+        return Ok(resumed);
+    }
+
+    let mut left = list.cloned().unwrap_or_default();
+    left.retain(|left| begun.iter().all(|(history, _)| *history != left.history));
+    let mut removals = Vec::new();
+    for (history, offsets) in earlier.iter().filter(|(history, _)| *history != HistoryId::UNKNOWN) {
+        left.push(Position { history: *history, offset: offsets.end.max(reached(*history).unwrap_or_default()) });
+        // A missing position reads as 0. The first history keeps its row, or a late append from 0 would succeed twice.
+        if offsets.start > Offset(0) && stored(journal, &key(*history)).is_some() {
+            removals.push(Entry::KvPair { which: COPY_POSITIONS, pair: CopyPositions::pair(&key(*history), None) });
+        }
+    }
+    left.drain(..left.len().saturating_sub(HISTORIES_MAX));
+    let list_bytes = size_of_val(&left[..]);
+    let bytes = 2 * AccountUsage::memory_bytes(&list_key.0, ROW_BYTES) + list_bytes as u64;
+    check_capacity(journal, ctx, &hosted.name, bytes)?;
+    super::check_log_capacity(journal, journal.has_capacity_for_pairs()).map_err(Error::Shard)?;
+    journal.begin_group((2 + removals.len()) * PAIRS_BYTES + list_bytes);
+    let position = CopyPositions::pair(&key(*history), Some(&offset));
+    for (which, pair) in [(COPY_POSITIONS, position), (COPY_HISTORIES, CopyHistories::pair(&list_key, Some(&left)))] {
+        let key = pair.key.clone();
+        journal.log(Entry::KvPair { which, pair });
+        journal.charge_pair(which, &key, &Account::of(ctx));
+    }
+    for removal in removals {
+        journal.log(removal);
+    }
+    journal.end_group();
+    Ok(resumed)
+}
+
+fn check_capacity(journal: &Journal, ctx: &Ctx, topic: &str, bytes: u64) -> Result<(), Error> {
+    let capacity = journal.coordinator_capacity(ctx, COPY_POSITIONS);
+    let object = format_args!("the position of a copy into topic {topic}");
+    capacity.check(object, bytes).map_err(|full| Error::Refused(PublishError::Full(full)))
+}
+
 fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, request: &Append) -> Result<(), Error> {
     let partition = target(journal, ctx, request.partition)?;
     let key = key_of(partition, request.source);
@@ -96,10 +165,7 @@ fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, reque
         return Err(Error::Position { stored: position.unwrap_or_default() });
     }
     if position.is_none() {
-        let capacity = journal.coordinator_capacity(ctx, COPY_POSITIONS);
-        let bytes = AccountUsage::memory_bytes(&key.0, ROW_BYTES);
-        let object = format_args!("the position of a copy into topic {}", partition.hosted.name);
-        capacity.check(object, bytes).map_err(|full| Error::Refused(PublishError::Full(full)))?;
+        check_capacity(journal, ctx, &partition.hosted.name, AccountUsage::memory_bytes(&key.0, ROW_BYTES))?;
     }
     let log_position = |journal: &mut Journal| {
         if planted(Bug::CopyPositionApart) {

@@ -14,11 +14,16 @@ use crate::catalog::Topic;
 use crate::catalog::pools;
 use crate::log::append::allowed;
 use crate::log::partition::Partition;
+use crate::mirror::ancestry::Ancestry;
 use crate::mirror::kept::Label;
-use crate::mirror::logs::{Answer, Append, Cursor, End, Error, KeptFor, KeptRange, MIRROR_SETTING, ROWS_MAX, Request};
+use crate::mirror::logs::{
+    Answer, Append, Cursor, End, Error, KeptFor, KeptRange, Lineage, MIRROR_SETTING, ROWS_MAX, Request,
+};
 use crate::mirror::table::{Scope, visible};
 use crate::mirror::{MirrorError, SiteRole, SiteStatus};
+use crate::tables::histories::OPENINGS;
 use crate::tables::kept::KeptTrim;
+use crate::tables::lineages;
 use model::{Lsn, NamespaceId, Now, PartitionId, RequestId, TopicId};
 use std::sync::Arc;
 
@@ -79,13 +84,36 @@ impl MirrorOps<'_> {
             }
             Request::Ends { since, after } => self.ends(namespace, *since, *after),
             Request::Align { term, partitions } => {
+                let unknown = |(id, source): &(PartitionId, Lineage)| (*id, source.clone(), Ancestry::default());
+                self.align_all(now, namespace, *term, &Vec::from_iter(partitions.iter().map(unknown)))?
+            }
+            Request::AlignHistories { term, partitions } => self.align_all(now, namespace, *term, partitions)?,
+            Request::Ancestries(ids) => {
+                self.require_opening()?;
+                let ancestries = ids.iter().map(|id| self.export_ancestry(ctx, *id)).collect();
+                Outcome::Report(Answer::Ancestries(ancestries), self.journal.state().applied)
+            }
+            Request::Position => {
+                self.require_opening()?;
+                Outcome::Report(
+                    Answer::Position(self.position()),
+                    self.journal.coordinator_depends_on(OPENINGS, Lsn(0)),
+                )
+            }
+            Request::HasReached(position) => {
+                self.require_opening()?;
+                Outcome::Logged(Answer::HasReached(self.has_reached(*position)))
+            }
+            Request::Applied { term } => {
+                Outcome::Logged(Answer::Applied(self.journal.state().lineages().applied(namespace, *term)))
+            }
+            Request::SetApplied { term, positions } => {
                 self.check_mirror(namespace, Some(*term))?;
-                check_log_capacity(self.journal, self.journal.has_capacity_for_pairs())?;
-                let aligned = partitions.iter().map(|(id, source)| {
-                    self.check_partition(namespace, *id)?;
-                    self.align(now, *id, source)
-                });
-                Outcome::Logged(Answer::Aligned(aligned.collect()))
+                check_log_capacity(self.journal, self.journal.has_capacity_for_consumers())?;
+                for (shard, position) in positions {
+                    self.journal.log(lineages::applied_entry(namespace, *term, *shard, *position));
+                }
+                Outcome::Logged(Answer::Done)
             }
             Request::Recopy { topic, partition, has_orphans } => {
                 self.check_mirror(namespace, None)?;
@@ -166,6 +194,22 @@ impl MirrorOps<'_> {
                 Outcome::Placed
             }
         })
+    }
+
+    fn align_all(
+        &mut self,
+        now: Now,
+        namespace: NamespaceId,
+        term: u64,
+        partitions: &[(PartitionId, Lineage, Ancestry)],
+    ) -> Result<Outcome, Failure> {
+        self.check_mirror(namespace, Some(term))?;
+        check_log_capacity(self.journal, self.journal.has_capacity_for_pairs())?;
+        let aligned = partitions.iter().map(|(id, source, ancestry)| {
+            self.check_partition(namespace, *id)?;
+            self.align(now, *id, source, ancestry)
+        });
+        Ok(Outcome::Logged(Answer::Aligned(aligned.collect())))
     }
 
     pub(super) fn site_status(&self, namespace: NamespaceId) -> Answer {
@@ -337,8 +381,16 @@ fn check_rights(ctx: &Ctx, request: &Request) -> Result<(), MirrorError> {
     let is_allowed = match request {
         _ if ctx.namespace == crate::api::system::NAMESPACE => false,
         // These requests may concern a single mirror topic, so their handlers check the permission on that topic.
-        Request::Append { .. } | Request::PutTopic { .. } | Request::PromoteTopic { .. } => true,
-        Request::Align { .. } | Request::Recopy { .. } => ctx.principal.has_every_right(),
+        Request::Append { .. } | Request::PutTopic { .. } | Request::Ancestries(_) | Request::PromoteTopic { .. } => {
+            true
+        }
+        Request::Align { .. }
+        | Request::Recopy { .. }
+        | Request::AlignHistories { .. }
+        | Request::Position
+        | Request::HasReached(_)
+        | Request::Applied { .. }
+        | Request::SetApplied { .. } => ctx.principal.has_every_right(),
         Request::SiteStatus
         | Request::SetSiteStatus { .. }
         | Request::Ends { .. }

@@ -5,6 +5,7 @@
 
 pub(super) mod copies;
 pub(super) mod gate;
+mod histories;
 mod logs;
 pub(super) mod objects;
 mod orphans;
@@ -19,9 +20,10 @@ use crate::api::command::Ctx;
 use crate::api::reply::Reply;
 use crate::journal::Journal;
 use crate::limits::backpressure::DELAY_MS_MAX;
+use crate::mirror::ancestry::{HistoryId, Position};
 use crate::mirror::{self, Answer, MirrorError, Request};
 use model::format::Format;
-use model::{Now, RequestId};
+use model::{Now, Offset, RequestId};
 
 /// The volatile state of a shard's mirrors.
 #[derive(Debug)]
@@ -29,11 +31,21 @@ pub(super) struct Mirrors {
     pub roles: roles::Roles,
     /// The monotonic time of the next sweep (`orphans.rs`).
     sweep_us: u64,
+    /// The start of this opening's history, until `histories.rs` has stored it.
+    unstored_opening: Option<Position>,
 }
 
 impl Mirrors {
     pub(super) fn new(journal: &Journal) -> Mirrors {
-        Mirrors { roles: roles::Roles::new(journal), sweep_us: 0 }
+        let start = Position { history: journal.config().history, offset: Offset(journal.durable_lsn().0) };
+        let unstored_opening = (start.history != HistoryId::UNKNOWN).then_some(start);
+        Mirrors { roles: roles::Roles::new(journal), sweep_us: 0, unstored_opening }
+    }
+
+    /// The opening joins the first frame, so that an idle shard writes nothing.
+    #[inline]
+    pub(super) fn must_store_opening(&self, journal: &Journal) -> bool {
+        self.unstored_opening.is_some_and(|start| journal.state().applied.0 > start.offset.0)
     }
 
     #[inline]

@@ -17,6 +17,7 @@ use crate::log::lineage::{self, Fork};
 use crate::log::partition::Partition;
 use crate::log::transactions::Change;
 use crate::mirror::SiteStatus;
+use crate::mirror::ancestry::Ancestry;
 use crate::mirror::logs::{Aligned, Append, Appended, Divergence, Error, Gap, Lineage, OrphanRange};
 use crate::mirror::table::{History, Promotion, SITES, Scope};
 use crate::state::State;
@@ -124,18 +125,29 @@ impl MirrorOps<'_> {
 
     /// Compares a partition with its source, records its orphans, and fills the rest of the source's gap with empty
     /// batches.
-    pub(super) fn align(&mut self, now: Now, id: PartitionId, source: &Lineage) -> Result<Aligned, Error> {
+    pub(super) fn align(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        source: &Lineage,
+        ancestry: &Ancestry,
+    ) -> Result<Aligned, Error> {
         let partition = self.partition(id)?;
         let own = self.lineage(partition);
         let mut history = self.history_of(partition);
         let tombstone_ms = partition.hosted.compaction.as_ref().map(|compaction| compaction.tombstone_ms);
-        let Some(Fork { from, aborted, gap_end }) = lineage::fork(&own, source) else {
+        let gaps: Vec<_> = own.gaps.iter().chain(&source.gaps).map(|gap| gap.from..gap.to).collect();
+        let divergence = self.ancestry(partition).divergence(ancestry, own.start..own.end, &gaps);
+        let by_history = divergence.map(|from| Fork { from, aborted: Vec::new(), gap_end: None });
+        let fork = lineage::fork(&own, source).into_iter().chain(by_history).min_by_key(|fork| fork.from);
+        let Some(Fork { from, aborted, gap_end }) = fork else {
             let is_passed = own.start < own.end && own.end < source.compacted;
             if is_passed && tombstone_ms.is_some_and(|ms| now.wall_ms.saturating_sub(history.last_seen_ms) >= ms) {
                 let has_orphans = !history.orphans.is_empty();
                 return Ok(Aligned::Recopy { why: Divergence::MissedTombstones, has_orphans });
             }
             self.log_history(id, &History { gaps: source.gaps.clone(), ..history });
+            self.store_ancestry(id, ancestry);
             return Ok(Aligned::From { next: own.end, has_orphans: false });
         };
 
@@ -155,6 +167,7 @@ impl MirrorOps<'_> {
             Some(next) => {
                 self.fill(now, id, next, None);
                 history.gaps.clone_from(&source.gaps);
+                self.store_ancestry(id, ancestry);
                 Aligned::From { next, has_orphans }
             }
         };

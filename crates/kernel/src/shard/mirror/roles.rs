@@ -78,7 +78,7 @@ struct PendingOrder {
 
 #[derive(Debug, Default)]
 struct Work {
-    /// The partitions that a promotion has yet to visit. `None` before the first slice.
+    /// The partitions that the change has yet to visit. `None` before the first slice.
     unvisited: Option<Vec<PartitionId>>,
     /// The last transfer that must be confirmed. Set once no pending feed is left.
     transfer_last: Option<u64>,
@@ -396,16 +396,25 @@ impl Shard {
             self.mirrors.roles.wants_turn |= self.journal.has_capacity_for_consumers();
             return false;
         }
-        if let Some(promotion) = order.promotion {
-            let unvisited = work.unvisited.get_or_insert_with(|| partitions_in(self.journal.state(), scope).collect());
-            for _ in 0..SLICE_PARTITIONS {
-                let Some(id) = unvisited.pop_if(|_| self.journal.has_capacity_for_pairs()) else { break };
+        // A site must be able to give up the primary role with a full disk.
+        let has_capacity = if order.promotion.is_some() {
+            Journal::has_capacity_for_pairs
+        } else {
+            Journal::has_capacity_for_consumers
+        };
+        let unvisited = work.unvisited.get_or_insert_with(|| partitions_in(self.journal.state(), scope).collect());
+        for _ in 0..SLICE_PARTITIONS {
+            let Some(id) = unvisited.pop_if(|_| has_capacity(&self.journal)) else { break };
+            if is_namespace {
+                self.mirrors().close_ancestry(id, order.promotion.is_some());
+            }
+            if let Some(promotion) = order.promotion {
                 self.mirrors().promote_partition(now, id, order.site_status, promotion);
             }
-            if !unvisited.is_empty() {
-                self.mirrors.roles.wants_turn |= self.journal.has_capacity_for_pairs();
-                return false;
-            }
+        }
+        if !unvisited.is_empty() {
+            self.mirrors.roles.wants_turn |= has_capacity(&self.journal);
+            return false;
         }
         !is_namespace || self.has_drained(scope, work)
     }

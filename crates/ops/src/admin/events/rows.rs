@@ -13,6 +13,7 @@ use kernel::Command;
 use kernel::api::query::QueueQuery;
 use kernel::auth::Principal;
 use kernel::ledger::queue::Depth;
+use kernel::mirror::GapList;
 use model::TopicId;
 use service_events::definitions::{Cause, Kind, Mode, Pause};
 use service_events::requests::{self, Attempt, TriggerStatus, WebhookStatus};
@@ -101,11 +102,12 @@ async fn depths(scope: &Scope, queues: Vec<String>) -> Result<Vec<Option<Depth>>
     scope.ask_all(queries).await?.into_iter().map(depth).collect()
 }
 
-/// The offsets that each partition holds. A deleted topic has no partitions.
-async fn stored_ranges(scope: &Scope, id: TopicId) -> Result<Vec<Range<u64>>> {
+/// The offsets that each partition holds, and its gaps. A deleted topic has no partitions.
+async fn stored_ranges(scope: &Scope, id: TopicId) -> Result<Vec<(Range<u64>, GapList)>> {
     let Some(topic) = scope.catalog().by_id(&scope.ctx, id).cloned() else { return Ok(Vec::new()) };
     let described = topics::describe(scope, &topic.partitions).await?;
-    Ok(described.into_iter().map(|found| found.map_or(0..0, |it| it.start.0..it.high.0)).collect())
+    let ranges = described.into_iter().map(|found| found.map_or(0..0, |it| it.start.0..it.high.0));
+    Ok(ranges.zip((0..).map(|index| scope.catalog().gaps_at(&topic, index))).collect())
 }
 
 fn count(depth: &Depth) -> u64 {
@@ -119,14 +121,16 @@ fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
     (state, Some(reason).filter(|reason| !reason.is_empty()))
 }
 
-fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth, now_ms: u64) -> Trigger {
+fn trigger(status: TriggerStatus, ranges: Option<&Vec<(Range<u64>, GapList)>>, dead: &Depth, now_ms: u64) -> Trigger {
     let TriggerStatus { trigger, status: current_status, cursors, replay_count, stats } = status;
-    let sum = |stat: fn(&Range<u64>, u64) -> u64| {
+    let sum = |offsets: fn(&Range<u64>, u64) -> Range<u64>| {
         let cursors = cursors.offsets.iter().copied().chain(std::iter::repeat(0));
-        ranges.map(|ranges| ranges.iter().zip(cursors).map(|(range, cursor)| stat(range, cursor)).sum::<u64>())
+        ranges.map(|ranges| {
+            ranges.iter().zip(cursors).map(|((range, gaps), cursor)| gaps.count_in(offsets(range, cursor))).sum::<u64>()
+        })
     };
     // The router counts a loss only when the router reads, so a paused trigger would hide its loss.
-    let overtaken = sum(|range, cursor| range.start.saturating_sub(cursor)).filter(|_| current_status.pause.is_some());
+    let overtaken = sum(|range, cursor| cursor..range.start).filter(|_| current_status.pause.is_some());
     let (state, reason) = state(current_status.pause);
     let (last_error_ms, last_error) = stats.last_error.unzip();
     Trigger {
@@ -137,7 +141,7 @@ fn trigger(status: TriggerStatus, ranges: Option<&Vec<Range<u64>>>, dead: &Depth
         state,
         reason,
         owner: current_status.owner.user,
-        backlog: sum(|range, cursor| range.end.saturating_sub(cursor.max(range.start))),
+        backlog: sum(|range, cursor| cursor.max(range.start)..range.end),
         replaying: replay_count,
         matched: stats.matched,
         delivered: stats.delivered,

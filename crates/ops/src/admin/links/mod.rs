@@ -8,12 +8,14 @@
 //! | `rows.rs` | a link's status as a row, for callers, metrics, alerts and the advisor |
 //! | `site.rs` | a namespace's role at this site: switches, promotions, and the topics that a mirror has kept |
 //! | `orphans.rs`, `orphan_records.rs` | the records that only a former home has: lists, export, publishing, release |
+//! | `orphan_keys.rs` | the orphans of compacted topics, which must not replace newer values |
 //!
 //! Every operation needs the administrator tag, and no permission in the namespace.
 //! Invariant: no answer, error or audit line holds a password or a private key.
 //! Must not know: how a link carries records.
 
 mod definitions;
+mod orphan_keys;
 mod orphan_records;
 mod orphans;
 mod rows;
@@ -22,7 +24,7 @@ mod site;
 
 pub use orphan_records::{OrphanFailure, OrphanRecord, OrphanRecords, OrphansPublished, PublishOrphans};
 pub use orphans::{OrphanSet, ReleaseOrphans, count_orphans};
-pub use rows::{SiteStats, all_links, all_sites, links_of};
+pub use rows::{SiteStats, all_links, all_sites, awaits_mirror, links_of};
 pub(super) use site::ask_logs;
 
 use super::error::optional;

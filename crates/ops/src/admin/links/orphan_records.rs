@@ -4,6 +4,8 @@
 //! Invariant: the form keeps every byte and names no id of a site, so any site can publish the record again.
 //! Must not know: where orphans are stored.
 
+use super::orphan_keys::Keys;
+use super::site::ask_mirror;
 use crate::admin::error::not_now;
 use crate::admin::messages::Encoding;
 use crate::admin::{Admin, AdminError, Result, Scope, topics};
@@ -13,9 +15,10 @@ use kernel::api::error::PublishError;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{Atomic, AttributeValue, Attributes, QueueError, Route};
 use kernel::api::reply::ReadReply;
-use kernel::mirror::{logs, state};
+use kernel::mirror::{self, logs, state};
 use kernel::{Command, Reply};
 use model::batch::{self, Header, NewRecord};
+use model::format::Format;
 use model::{Offset, ShardId, base64};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,7 +28,7 @@ const PAGE_RECORDS_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
 /// An orphan, with everything that publishing it again needs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OrphanRecord {
     /// The topic; null for a message of a queue, and for a delayed, retained or half message.
@@ -48,6 +51,12 @@ pub struct OrphanRecord {
     pub origin: u16,
     /// The way of a message without a topic.
     pub route: Option<OrphanRoute>,
+    /// In a compacted topic, the first offset that the sites do not share. Later values at the home site stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diverged_at: Option<u64>,
+    /// Set for an object instead of a message: its kind and its name. The value then holds the definition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
 }
 
 /// Bytes in JSON, which nothing truncates.
@@ -124,8 +133,11 @@ pub struct PublishOrphans {
 pub struct OrphansPublished {
     /// The records that are stored.
     pub published: u64,
-    /// The other records.
+    /// The records that the broker has refused.
     pub failures: Vec<OrphanFailure>,
+    /// The orphans that were left out, because this site has its own value for the key, or its own definition.
+    #[serde(default)]
+    pub conflicts: Vec<OrphanFailure>,
 }
 
 /// A record that the broker has not stored.
@@ -139,6 +151,7 @@ pub struct OrphanFailure {
 
 impl Admin {
     /// Appends each record to its topic, or routes it to its queue, in order. The records get new offsets.
+    /// Definitions are created first. No orphan replaces a definition, or a newer value of a compacted topic.
     pub async fn publish_orphans(&self, namespace: &str, request: PublishOrphans) -> Result<OrphansPublished> {
         let scope = self.enter_changing_links(namespace)?;
         if scope.catalog().site_role(scope.ctx.namespace).refusal().is_some() {
@@ -152,8 +165,28 @@ impl Admin {
         let mut indexes = Vec::new();
         let mut commands = Vec::new();
         let mut failures = Vec::new();
-        for (index, record) in (0..).zip(&request.records) {
-            match command(&scope, record) {
+        let mut conflicts = Vec::new();
+        let (definitions, records): (Vec<_>, Vec<_>) =
+            (0..).zip(&request.records).partition(|(_, record)| record.definition.is_some());
+        for (index, record) in definitions {
+            self.require_format(Format::V5, "an orphaned definition")?;
+            let chunk = record.value.as_ref().map(bytes).transpose()?.unwrap_or_default();
+            let restore = mirror::Request::State(state::Request::RestoreDefinition(chunk));
+            if let mirror::Answer::State(Err(error)) = ask_mirror(&scope, scope.shard(), restore).await? {
+                let list = if matches!(error, state::Error::Conflict(_)) { &mut conflicts } else { &mut failures };
+                list.push(OrphanFailure {
+                    index,
+                    error: format!("{}: {error}", record.definition.as_deref().unwrap_or_default()),
+                });
+            }
+        }
+        let keys = Keys::read(&scope, &records).await?;
+        for (index, record) in records {
+            if let Some(error) = keys.conflict(index) {
+                conflicts.push(OrphanFailure { index, error });
+                continue;
+            }
+            match command(&scope, &keys.marked(index, record)) {
                 Ok(command) => {
                     indexes.push(index);
                     commands.push(command);
@@ -164,15 +197,16 @@ impl Admin {
         for (index, reply) in indexes.into_iter().zip(scope.ask_shards(commands).await?) {
             failures.extend(outcome(reply).err().map(|error| OrphanFailure { index, error: error.text }));
         }
+        keys.restore_overtaken(&scope).await?;
         failures.sort_by_key(|failure| failure.index);
-        let published = (request.records.len() - failures.len()) as u64;
+        let published = (request.records.len() - failures.len() - conflicts.len()) as u64;
         self.audit_site(&scope, format_args!("published {published} orphans"));
-        Ok(OrphansPublished { published, failures })
+        Ok(OrphansPublished { published, failures, conflicts })
     }
 }
 
 impl OrphanBytes {
-    fn of(bytes: &[u8]) -> OrphanBytes {
+    pub(super) fn of(bytes: &[u8]) -> OrphanBytes {
         match std::str::from_utf8(bytes) {
             Ok(text) => OrphanBytes { data: text.to_owned(), encoding: Encoding::Text },
             Err(_) => OrphanBytes { data: base64::write(bytes), encoding: Encoding::Base64 },
@@ -180,7 +214,12 @@ impl OrphanBytes {
     }
 }
 
-pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -> Result<OrphanRecords> {
+pub(super) fn of_topic(
+    orphans: &logs::Orphans,
+    from: Offset,
+    diverged_at: Option<u64>,
+    read: ReadReply,
+) -> Result<OrphanRecords> {
     let end = orphans.offsets().end;
     let mut records = Vec::new();
     let mut bytes = 0;
@@ -207,6 +246,7 @@ pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -
                 records.push(OrphanRecord {
                     topic,
                     partition,
+                    diverged_at,
                     ..exported(offset, &record, Origin::of_stored(&header))
                 });
             }
@@ -216,6 +256,16 @@ pub(super) fn of_topic(orphans: &logs::Orphans, from: Offset, read: ReadReply) -
         return Err(AdminError::unavailable("an open transaction precedes these orphans; let the link catch up first"));
     }
     Ok(OrphanRecords { records, next_offset: (read.next < end).then_some(read.next.0) })
+}
+
+pub(super) fn of_definitions(page: Vec<state::OrphanDefinition>) -> OrphanRecords {
+    let next_offset = page.last().map(|last| last.number + 1);
+    let record = |state::OrphanDefinition { name, chunk, .. }| OrphanRecord {
+        definition: Some(name),
+        value: Some(OrphanBytes { data: base64::write(&chunk), encoding: Encoding::Base64 }),
+        ..OrphanRecord::default()
+    };
+    OrphanRecords { records: page.into_iter().map(record).collect(), next_offset }
 }
 
 pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Result<OrphanRecords> {
@@ -246,7 +296,7 @@ pub(super) fn of_queue(queue: Option<&str>, orphans: Vec<state::Orphan>) -> Resu
     Ok(OrphanRecords { next_offset: records.last().map(|last| last.offset + 1), records })
 }
 
-fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRecord {
+pub(super) fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRecord {
     let header = |(name, value): (&[u8], Option<&[u8]>)| OrphanHeader {
         name: OrphanBytes::of(name),
         value: value.map(OrphanBytes::of),
@@ -262,6 +312,8 @@ fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) -> OrphanRe
         headers: record.headers().map(header).collect(),
         origin: origin.0.into(),
         route: None,
+        diverged_at: None,
+        definition: None,
     }
 }
 
@@ -310,7 +362,7 @@ fn attributes(inputs: &[RoutingInput]) -> Result<Attributes> {
     Ok(attributes)
 }
 
-fn bytes(payload: &OrphanBytes) -> Result<Bytes> {
+pub(super) fn bytes(payload: &OrphanBytes) -> Result<Bytes> {
     match payload.encoding {
         Encoding::Text => Ok(payload.data.clone().into()),
         Encoding::Base64 => {
@@ -319,7 +371,7 @@ fn bytes(payload: &OrphanBytes) -> Result<Bytes> {
     }
 }
 
-fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
+pub(super) fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
     let optional = |payload: &Option<OrphanBytes>| payload.as_ref().map(bytes).transpose();
     let small =
         |number: u16| u8::try_from(number).map_err(|_| AdminError::invalid("origin and priority are below 256"));
@@ -371,7 +423,7 @@ fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, Command)> {
     }
 }
 
-fn outcome(reply: Reply) -> Result<()> {
+pub(super) fn outcome(reply: Reply) -> Result<()> {
     match reply {
         Reply::Published(Ok(_)) => Ok(()),
         Reply::Published(Err(PublishError::Invalid(rejection))) => Err(QueueError::Invalid(rejection).into()),

@@ -7,10 +7,11 @@
 use super::orphan_records::{self, OrphanRecords};
 use super::site::{ask_logs, ask_mirror};
 use crate::admin::listing::{Key, Row, Selector};
-use crate::admin::{Admin, AdminError, Page, Query, Result, Scope};
+use crate::admin::{Admin, AdminError, Page, Query, Result, Scope, topics};
 use kernel::api::command::{Isolation, Read};
 use kernel::mirror::{self, logs, state};
 use kernel::{Command, Reply};
+use model::format::Format;
 use model::{Offset, PartitionId, ShardId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 
 const READ_BYTES_MAX: u32 = 256 * 1024;
 
-/// The orphans of one partition or of one queue.
+/// The orphans of one partition or of one queue, or the orphaned definitions, which come first in a list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OrphanSet {
     /// The id, which changes when the set changes.
@@ -48,6 +49,8 @@ pub struct ReleaseOrphans {
 enum Found {
     Topic(ShardId, logs::Orphans),
     Queue(state::OrphanQueue),
+    /// The number of orphaned definitions.
+    Definitions(u64),
 }
 
 impl Admin {
@@ -74,8 +77,12 @@ impl Admin {
                 let Reply::Read(read) = scope.ask_shard(shard, Command::Read(read)).await? else {
                     return Err(AdminError::wrong_reply());
                 };
-                orphan_records::of_topic(&orphans, from, read?)?
+                // A site of release 0.2 rejects the field, so a topic without compaction leaves it out.
+                let is_plain = topics::find(&scope, &orphans.topic).is_ok_and(|it| it.settings.compaction.is_none());
+                let diverged_at = (!is_plain).then_some(orphans.range.from.0);
+                orphan_records::of_topic(&orphans, from, diverged_at, read?)?
             }
+            Found::Definitions(_) => orphan_records::of_definitions(definitions(&scope, offset.unwrap_or(0)).await?.0),
             Found::Queue(queue) => {
                 let request = state::Request::ReadOrphans { id: queue.id, from: offset.unwrap_or(0) };
                 let state::Answer::Orphans(orphans) = ask_state(&scope, request).await? else {
@@ -110,6 +117,7 @@ impl Admin {
                     ask_logs(&scope, shard, logs::Request::ForgetOrphans { partition }).await?;
                 }
                 Found::Topic(..) => {}
+                Found::Definitions(_) => drop(ask_state(&scope, state::Request::DropDefinitions).await?),
                 Found::Queue(state::OrphanQueue { id, .. }) => {
                     ask_state(&scope, state::Request::DropOrphans { id, before: u64::MAX }).await?;
                 }
@@ -132,6 +140,7 @@ impl Found {
             Found::Topic(shard, orphans) => {
                 format!("t{}-{}-{}-{}", shard.0, orphans.partition.0, orphans.range.from.0, orphans.range.to.0)
             }
+            Found::Definitions(count) => format!("d{count}"),
             Found::Queue(queue) => format!("q{}-{}", queue.id.0, queue.record_count),
         }
     }
@@ -143,6 +152,7 @@ impl Found {
     fn record_count(&self) -> u64 {
         match self {
             Found::Topic(_, orphans) => orphans.offsets().end.0.saturating_sub(orphans.offsets().start.0),
+            Found::Definitions(count) => *count,
             Found::Queue(queue) => queue.record_count,
         }
     }
@@ -150,6 +160,7 @@ impl Found {
     fn row(&self) -> OrphanSet {
         let (partition, queue) = match self {
             Found::Topic(_, orphans) => (Some(orphans.index), None),
+            Found::Definitions(_) => (None, None),
             Found::Queue(queue) => (None, queue.queue.as_deref().map(str::to_owned)),
         };
         let topic = self.topic().map(str::to_owned);
@@ -170,6 +181,7 @@ async fn find_all(scope: &Scope) -> Result<Vec<Found>> {
             found.extend(rows.iter().map(|orphans| Found::Topic(shard, orphans.clone())));
         }
     }
+    found.extend(definition_set(scope).await?);
     let mut from = PartitionId(0);
     while let rows @ [.., last] = &of_home_shard(scope, from).await?[..] {
         from = PartitionId(last.id.0 + 1);
@@ -188,10 +200,27 @@ async fn find(scope: &Scope, id: &str) -> Result<Option<Found>> {
             let after = partition.checked_sub(1).map(PartitionId);
             of_shard(scope, shard, after).await?.into_iter().map(|orphans| Found::Topic(shard, orphans)).collect()
         }
+        [_] => definition_set(scope).await?.into_iter().collect(),
         [queue, _] => of_home_shard(scope, PartitionId(queue)).await?.into_iter().map(Found::Queue).collect(),
         _ => Vec::new(),
     };
     Ok(candidates.into_iter().find(|found| found.id() == id))
+}
+
+async fn definition_set(scope: &Scope) -> Result<Option<Found>> {
+    if !scope.catalog().format().allows(Format::V5) {
+        return Ok(None);
+    }
+    let (_, count) = definitions(scope, u64::MAX).await?;
+    Ok((count > 0).then_some(Found::Definitions(count)))
+}
+
+/// One page, and the number of all orphaned definitions.
+async fn definitions(scope: &Scope, from: u64) -> Result<(Vec<state::OrphanDefinition>, u64)> {
+    match ask_state(scope, state::Request::OrphanDefinitions { from }).await? {
+        state::Answer::OrphanDefinitions { page, count } => Ok((page, count)),
+        _ => Err(AdminError::wrong_reply()),
+    }
 }
 
 async fn of_shard(scope: &Scope, shard: ShardId, after: Option<PartitionId>) -> Result<Vec<logs::Orphans>> {

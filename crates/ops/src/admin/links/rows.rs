@@ -38,6 +38,15 @@ pub async fn all_sites(host: &Arc<dyn Host>) -> Vec<SiteStats> {
     sites
 }
 
+/// True while a mirror of the namespace may have been promoted without this site's knowledge. Checks no right.
+pub async fn awaits_mirror(host: &Arc<dyn Host>, namespace: &str) -> Result<bool> {
+    let has_confirmed = |link: &Link| {
+        let is_follower = |other: &OtherSite| other.role == Some(SiteRole::Mirror) && other.term <= link.term;
+        link.other_site.as_ref().is_some_and(is_follower) && link.state != LinkState::Split
+    };
+    Ok(links_of(&Scope::system(host, namespace)?).await?.iter().any(|link| link.role.is_some() && !has_confirmed(link)))
+}
+
 /// The links of the scope's namespace. The scope needs the administrator's right.
 pub async fn links_of(scope: &Scope) -> Result<Vec<Link>> {
     let found = list(scope, &Request::List).await?;

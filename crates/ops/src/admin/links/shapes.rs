@@ -255,6 +255,9 @@ pub struct Site {
     pub home_site_id: Option<String>,
     /// At most this many records of a former term exist only at this site.
     pub orphan_records: u64,
+    /// At a mirror: up to 100 users of the namespace that no link has carried, and that only this site has.
+    #[serde(default)]
+    pub local_users: Vec<String>,
     /// The topics that the mirror has set aside.
     pub kept_topics: Vec<KeptTopic>,
 }

@@ -9,6 +9,8 @@ use super::shapes::{Link, LinkState, LinkSwitch, Promotion, Site};
 use super::{control, count_orphans, find, links_of};
 use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope, kept};
 use kernel::Reply;
+use kernel::auth::access::is_administrator;
+use kernel::auth::mirrored::FIRST_SITE;
 use kernel::mirror::logs::{self, Request};
 use kernel::mirror::{self, MirrorError, SiteId, SiteRole, SiteStatus};
 use model::{ShardId, base64};
@@ -17,6 +19,7 @@ use service_links::requests::Verb;
 
 /// A switch lapses unless the mirror comes close to the home within this time.
 const SWITCH_WAIT_MS: u64 = 60_000;
+const LOCAL_USERS_MAX: usize = 100;
 
 impl Admin {
     pub async fn site(&self, namespace: &str) -> Result<Site> {
@@ -29,6 +32,7 @@ impl Admin {
             site_id: self.site_id()?.to_string(),
             home_site_id: (site_status.term > 0).then(|| site_status.primary.to_string()),
             orphan_records: count_orphans(&scope).await?,
+            local_users: if site_status.role == SiteRole::Mirror { local_users(&scope) } else { Vec::new() },
             kept_topics: kept::of_mirror(&scope).await?,
         })
     }
@@ -136,6 +140,20 @@ pub(super) async fn release_imported_topics(scope: &Scope, name: &str) -> Result
         ask_logs(scope, scope.shard(), Request::PromoteTopic { topic, gap_offsets: None }).await?;
     }
     Ok(())
+}
+
+/// A former home keeps the users that it created while its link was down. An export holds no credentials.
+fn local_users(scope: &Scope) -> Vec<String> {
+    let access = &scope.catalog().access;
+    let is_local = |name: &String| {
+        access.user(name).is_some_and(|user| !is_administrator(user) && !user.settings.contains_key(FIRST_SITE))
+    };
+    access
+        .grants_in(scope.ctx.namespace)
+        .map(|(name, _)| name.to_string())
+        .filter(is_local)
+        .take(LOCAL_USERS_MAX)
+        .collect()
 }
 
 fn moving(way: &str) -> AdminError {

@@ -19,6 +19,7 @@ mod message_sizes;
 mod owners;
 mod quotas;
 pub mod rights;
+mod rollbacks;
 mod samples;
 mod shares;
 mod sites;

@@ -18,13 +18,14 @@ use kernel::api::lease::{Acquire, Resolution, Resolve, Source};
 use kernel::api::queue::{Atomic, QueueError, Route, Settle, SettleAction};
 use kernel::auth::entries::{AuthEntry, AuthEntryKey, Grant, Namespace, UserDefinition};
 use kernel::auth::registry;
+use kernel::mirror::ancestry::HistoryId;
 use kernel::mirror::copies;
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, Numbering};
 use model::{Offset, ShardId, TopicId};
 use std::ops::Range;
 
-const EDGE: copies::Source = copies::Source { topic: TopicId([9; 16]), index: 0 };
+const EDGE: copies::Source = copies::Source::in_history(TopicId([9; 16]), 0, HistoryId::UNKNOWN);
 const GROUP: &str = "group";
 /// An idempotent producer gives up after this many attempts.
 const ATTEMPTS_MAX: usize = 12;

@@ -92,6 +92,7 @@ impl ReplicationOps<'_> {
             // another fork, the primary may never have seen the message, so it is kept as an orphan.
             Change::Unseen { fork, .. } if fork == self.objects(ctx).fork() => {}
             Change::Unseen { which, key, .. } => return self.keep_message(ctx, which, &key),
+            Change::UnseenDefinition { deletion, fork } => return self.keep_definition(ctx, &deletion, fork),
             Change::Fork(fork) => {
                 let before = self.journal.state().lineages().branch(ctx.namespace);
                 if before.fork != fork {
@@ -108,7 +109,7 @@ impl ReplicationOps<'_> {
     }
 
     /// Checks the node's memory and the namespace's quotas. The owner's quota is skipped: the primary has checked it.
-    fn check_capacity(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), Error> {
+    pub(super) fn check_capacity(&self, ctx: &Ctx, object: impl Display, more: Footprint) -> Result<(), Error> {
         self.journal.check_capacity(ctx, object, None, more).map_err(Error::Full)
     }
 

@@ -40,6 +40,9 @@ impl Comparison {
         row: Change,
         bytes: usize,
     ) -> Result<(), Error> {
+        if marks.deleted_bytes <= DELETED_BYTES_MAX {
+            marks.unseen_definitions.extend(objects.unseen_definition(&row));
+        }
         let deletion = match row {
             Change::HasQueue(row) => match objects.queue_named(&row.name) {
                 Some(id) => {

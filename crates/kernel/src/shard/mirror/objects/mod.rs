@@ -11,6 +11,7 @@
 //! | `rounds.rs`, `records.rs` | primary | the order of changes; the records of queues |
 //! | `apply.rs` | mirror | changes become entries |
 //! | `orphans.rs` | both | the records that a former primary has kept |
+//! | `definitions.rs` | both | the definitions that a former primary has kept |
 //! | `suspension.rs` | both | the effect of a new role on queues and lineages |
 //! | `stamps.rs` | both | whether a site has gone back to a backup |
 //!
@@ -19,6 +20,7 @@
 
 mod apply;
 mod compare;
+mod definitions;
 mod orphans;
 mod records;
 mod rounds;
@@ -28,6 +30,7 @@ mod walk;
 
 use crate::api::command::Ctx;
 use crate::api::reply::Reply;
+use crate::auth::{Action, Resource};
 use crate::format::FormatError;
 use crate::format::v1::change::Change;
 use crate::journal::{Journal, MirrorRead, QueueRead};
@@ -117,7 +120,8 @@ fn decode(chunk: &Bytes) -> Result<Change, Error> {
 
 impl ReplicationOps<'_> {
     pub(in crate::shard) fn handle(&mut self, ctx: &Ctx, request_id: RequestId, request: Request) {
-        if !ctx.principal.has_every_right() {
+        let needs_administrator = matches!(request, Request::RestoreDefinition(_));
+        if !ctx.principal.has_every_right() || (needs_administrator && !ctx.may(Resource::Node, Action::Alter)) {
             return self.journal.reply_now(ctx.connection, request_id, Reply::Mirror(Err(MirrorError::Denied)));
         }
         let answer = match request {
@@ -128,6 +132,12 @@ impl ReplicationOps<'_> {
             Request::Compare(rows) => self.compare(ctx, &rows).map(|()| Some(Answer::Done)),
             Request::Follow => self.follow(ctx, request_id).map(|()| None),
             Request::Apply(chunks) => self.apply(ctx, request_id, &chunks).map(|()| None),
+            Request::OrphanDefinitions { from } => Ok(Some(self.orphan_definitions(ctx, from))),
+            Request::RestoreDefinition(chunk) => self.restore_definition(ctx, request_id, &chunk).map(|()| None),
+            Request::DropDefinitions => self.check_log_capacity().map(|()| {
+                self.forget_definitions(ctx.namespace);
+                Some(Answer::Done)
+            }),
             Request::ListOrphans { from } => Ok(Some(self.list_orphans(ctx, from))),
             Request::ReadOrphans { id, from } => self.read_orphans(ctx, request_id, id, from).map(|()| None),
             Request::DropOrphans { id, before } => self.drop_orphans(ctx, id, before).map(|()| Some(Answer::Done)),

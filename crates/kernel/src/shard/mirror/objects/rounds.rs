@@ -166,6 +166,8 @@ impl Follower {
                     key,
                     fork: objects.fork(),
                 })
+            } else if let Some(deletion) = marks.unseen_definitions.pop() {
+                Some(Change::UnseenDefinition { deletion, fork: objects.fork() })
             } else if let Some(name) = marks.routed_gone.pop_first() {
                 Some(Change::RoutedGone(name))
             } else if let Some(name) = marks.routed.pop_first() {

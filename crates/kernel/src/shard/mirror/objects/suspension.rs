@@ -50,7 +50,7 @@ impl ReplicationOps<'_> {
             let entries = granted.chain([objects.lineage(id).forked(namespace, fork, partition.next.0)]).collect();
             self.journal.log_group(entries);
         }
-        let digests = Objects { state: self.journal.state(), namespace }.message_digests();
+        let digests = Objects { state: self.journal.state(), namespace }.promotion_digests();
         for entry in lineages::had_entries(namespace, digests) {
             self.journal.log(entry);
         }
@@ -100,7 +100,10 @@ impl ReplicationOps<'_> {
                 self.queues.with(self.journal).delete_mirrored(namespace, id);
             }
             self.forget_forked(namespace);
-            for key in [Key::Sent(namespace), Key::PeerStamp(namespace), Key::Branch(namespace)] {
+            self.forget_definitions(namespace);
+            let mut keys = vec![Key::Sent(namespace), Key::PeerStamp(namespace), Key::Branch(namespace)];
+            keys.extend(self.journal.state().lineages().applied_keys(namespace));
+            for key in keys {
                 if self.journal.state().lineages().has(key) {
                     self.journal.log(key.removal());
                 }

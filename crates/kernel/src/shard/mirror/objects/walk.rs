@@ -264,12 +264,13 @@ impl<'a> Objects<'a> {
         Some(Change::KvPair { which, pair, account })
     }
 
-    /// The digests of the namespace's key-value pairs that hold a client's message.
-    pub fn message_digests(self) -> Vec<u64> {
-        let mut walk = Walk::Pairs { which: 0, after: None };
+    /// The digests of the namespace's key-value pairs that hold a client's message, and of its definitions' names.
+    pub fn promotion_digests(self) -> Vec<u64> {
+        let mut walk = Walk::START;
         let mut digests = Vec::new();
         while !matches!(walk, Walk::Over) {
             walk.step(self, &mut |object| {
+                digests.extend(self.definition_id(&object).map(|id| id.digest()));
                 if let Object::KvPair(which, key) = object
                     && let Mirroring::Message(_) = self.mirroring(which, key)
                 {

@@ -1,0 +1,408 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A site goes back in time: each kind of link, at each end, in each way, with each kind of data that the link carries.
+//!
+//! The source writes `a`, an image is taken, and the source writes `b`. The image starts, and the source writes `x` and
+//! `y`. Each row has a namespace and a link of its own, so that one pair of brokers serves all rows.
+
+use super::sites::run;
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::{Node, TestDir, polylog, serve, until};
+use crate::support::rocketmq_client::{RocketMqClient, request};
+use crate::support::s3::Bucket;
+use ops::admin::links::shapes::LinkKind;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+
+const QUERY_OFFSET: i32 = 14;
+const UPDATE_OFFSET: i32 = 15;
+const PUT_GROUP: i32 = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Way {
+    StoppedCopy,
+    Snapshot,
+    /// The original keeps running beside its image.
+    Clone,
+    Backup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum End {
+    Source,
+    Target,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Data {
+    Topics,
+    Queues,
+    Users,
+    Offsets,
+}
+
+#[derive(Debug)]
+struct Row {
+    kind: LinkKind,
+    data: Data,
+    namespace: String,
+}
+
+/// Takes the kinds from the API's own list. A new kind does not compile without its data.
+fn rows(site: &Node) -> Vec<Row> {
+    let schema = &get(site, "openapi.json")["components"]["schemas"]["LinkKind"];
+    let mut rows = Vec::new();
+    for variant in schema["enum"].as_array().unwrap() {
+        let kind = serde_json::from_value(variant.clone()).unwrap();
+        let carried: &[Data] = match kind {
+            LinkKind::Mirror => &[Data::Topics, Data::Queues, Data::Users, Data::Offsets],
+            LinkKind::Kafka => &[Data::Topics, Data::Offsets],
+            LinkKind::Copy | LinkKind::RocketMq => &[Data::Topics],
+            // These links store no position: their source forgets each acknowledged message.
+            LinkKind::RabbitMq | LinkKind::Mqtt => &[],
+        };
+        rows.extend(carried.iter().map(|&data| Row {
+            kind,
+            data,
+            namespace: format!("{kind:?}-{data:?}").to_lowercase(),
+        }));
+    }
+    rows
+}
+
+fn start(data: &Path, bucket: Option<&Bucket>) -> Node {
+    let mut command = serve(data);
+    command.args(["--links", "127.0.0.1:0"]).env("POLYLOG_SHARDS", "2");
+    if let Some(bucket) = bucket {
+        command.args(["--storage", "tiered"]).envs(bucket.env());
+    }
+    Node::from(command)
+}
+
+#[track_caller]
+fn call(site: &Node, request: &str, body: Value) {
+    rig::http::call(Some(site.http), request, &body.to_string()).unwrap();
+}
+
+fn get(site: &Node, path: &str) -> Value {
+    site.get(&format!("/v1/{path}")).1.parse().unwrap()
+}
+
+/// The letters of all texts like `word-a`, sorted.
+fn letters(text: &str) -> String {
+    let mut letters: Vec<char> = text.split("\"word-").skip(1).filter_map(|rest| rest.chars().next()).collect();
+    letters.sort_unstable();
+    letters.into_iter().collect()
+}
+
+impl Row {
+    fn is_import(&self) -> bool {
+        !matches!(self.kind, LinkKind::Mirror | LinkKind::Copy)
+    }
+
+    fn source_namespace(&self) -> &str {
+        if self.is_import() { "%2F" } else { &self.namespace }
+    }
+
+    fn prepare(&self, source: &Node, target: &Node) {
+        let name = &self.namespace;
+        for site in [source, target] {
+            call(site, &format!("PUT /v1/namespaces/{name}"), json!({}));
+            let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
+            call(site, &format!("PUT /v1/permissions/guest?namespace={name}"), everything);
+        }
+        call(source, &format!("PUT /v1/topics/{name}?namespace={}", self.source_namespace()), json!({}));
+        call(source, &format!("PUT /v1/queues/q?namespace={name}"), json!({}));
+    }
+
+    /// Creates the link, or tells it the source's new port.
+    fn link(&self, source: &Node, target: &Node) {
+        let name = &self.namespace;
+        let kind = format!("{:?}", self.kind).to_lowercase();
+        let address = source.ready[if self.is_import() { &kind } else { "links" }][0]["address"].as_str().unwrap();
+        let topic = if self.kind == LinkKind::Mirror { String::new() } else { format!("--topic {name}") };
+        run(target, &format!("link create l --namespace {name} --kind {kind} --from {address} {topic}"), "");
+    }
+
+    fn write(&self, source: &Node, letter: char) {
+        let word = format!("word-{letter}");
+        let send =
+            |request: &str, body| call(source, &format!("{request}?namespace={}", self.source_namespace()), body);
+        if self.data == Data::Topics || self.is_import() {
+            send(&format!("POST /v1/topics/{}/records", self.namespace), json!({ "value": word }));
+        }
+        match self.data {
+            Data::Topics => {}
+            Data::Queues => send("POST /v1/messages", json!({ "exchange": "", "key": "q", "payload": word })),
+            Data::Users => {
+                call(source, &format!("PUT /v1/users/{word}"), json!({}));
+                send(&format!("PUT /v1/permissions/{word}"), json!({ "configure": "", "write": "", "read": ".*" }));
+            }
+            Data::Offsets => {
+                let place =
+                    format!("--topic {} --namespace {}", self.namespace, self.source_namespace().replace("%2F", "/"));
+                run(source, &format!("group reset {word} --protocol kafka --to-earliest --execute {place}"), "");
+            }
+        }
+    }
+
+    fn read(&self, site: &Node) -> String {
+        let page = |path: &str| site.get(&format!("/v1/{path}?namespace={}", self.namespace)).1;
+        let path = match self.data {
+            Data::Topics => &format!("topics/{}/records", self.namespace),
+            Data::Queues => {
+                return letters(&String::from_iter((0..5).map(|at| page(&format!("queues/q/messages/{at}")))));
+            }
+            Data::Users => "permissions",
+            Data::Offsets => {
+                // A group stays listed for a while without its offsets.
+                let topic = format!("\"topic\":{:?}", self.namespace);
+                return "abxy"
+                    .chars()
+                    .filter(|letter| page(&format!("groups/word-{letter}")).contains(&topic))
+                    .collect();
+            }
+        };
+        letters(&page(path))
+    }
+
+    #[track_caller]
+    fn expect(&self, site: &Node, letters: &str) {
+        let mut seen = None;
+        until(|| {
+            let found = self.read(site);
+            if seen.replace(found.clone()).as_ref() != Some(&found) {
+                println!("{self:?} has {found:?}, and needs {letters:?}: {}", self.status(site)["error"]);
+            }
+            found == letters
+        });
+    }
+
+    fn status(&self, site: &Node) -> Value {
+        get(site, &format!("links/l?namespace={}", self.namespace))
+    }
+
+    fn orphans(&self, site: &Node) -> String {
+        letters(&run(site, &format!("link orphans export --namespace {}", self.namespace), ""))
+    }
+
+    /// The source has `a x y`, and the target had `a b`.
+    fn judge_older_source(&self, source: &Node, target: &Node, keeps_source: bool) {
+        match (self.kind, self.data) {
+            (LinkKind::Copy, _) => {
+                self.expect(target, "abxy");
+                until(|| self.status(target)["warning"].to_string().contains("was restored"));
+            }
+            (LinkKind::Mirror, Data::Topics) => {
+                self.expect(target, "axy");
+                assert_eq!(self.orphans(target), "b");
+            }
+            _ => {
+                println!("{self:?} must stop");
+                until(|| self.status(target).to_string().contains("gone back in time"));
+                assert_eq!(self.read(target), "ab", "{self:?}");
+                if self.kind == LinkKind::Mirror {
+                    self.follow_advice(source, target, keeps_source);
+                }
+            }
+        }
+    }
+
+    fn follow_advice(&self, source: &Node, target: &Node, keeps_source: bool) {
+        until(|| self.status(source)["state"] == "split");
+        let (home, mirror, kept, lost) =
+            if keeps_source { (source, target, "axy", "b") } else { (target, source, "ab", "xy") };
+        run(home, &format!("link promote --force --namespace {}", self.namespace), "");
+        // A site keeps the users that have never left it.
+        self.expect(mirror, if self.data == Data::Users && !keeps_source { "abxy" } else { kept });
+        assert!(self.data != Data::Queues || self.orphans(mirror).contains(lost));
+    }
+}
+
+fn go_back(end: End, way: Way) {
+    println!("{end:?}, {way:?}");
+    let dir = TestDir::new();
+    let bucket = if way == Way::Backup { Bucket::new() } else { None };
+    if way == Way::Backup && bucket.is_none() {
+        return;
+    }
+    let image = dir.path().join("image");
+    let mut sites = [start(&dir.data(), bucket.as_ref()), start(&dir.path().join("other"), None)];
+    let (source, target) = if end == End::Source { (0, 1) } else { (1, 0) };
+    let rows = rows(&sites[0]);
+    let write_and_link = |sites: &[Node; 2], letters: &str| {
+        for row in &rows {
+            letters.chars().for_each(|letter| row.write(&sites[source], letter));
+            row.link(&sites[source], &sites[target]);
+        }
+    };
+    rows.iter().for_each(|row| row.prepare(&sites[source], &sites[target]));
+    write_and_link(&sites, "a");
+    rows.iter().for_each(|row| row.expect(&sites[target], "a"));
+
+    let copy = || Command::new("cp").arg("-R").arg(dir.data()).arg(&image).output().unwrap();
+    if matches!(way, Way::Snapshot | Way::Clone) {
+        sites[0].signal("-STOP");
+        assert!(copy().status.success());
+        sites[0].signal("-CONT");
+    } else {
+        assert_eq!(sites[0].terminate(), 0);
+        let output = bucket.as_ref().map_or_else(copy, |bucket| {
+            polylog()
+                .args(["restore", &bucket.url(), "--detach", "--data-dir"])
+                .arg(&image)
+                .envs(bucket.env())
+                .output()
+                .unwrap()
+        });
+        assert!(output.status.success(), "{output:?}");
+        sites[0] = start(&dir.data(), bucket.as_ref());
+    }
+    write_and_link(&sites, "b");
+    rows.iter().for_each(|row| row.expect(&sites[target], "ab"));
+
+    if way != Way::Clone {
+        sites[0].kill();
+    }
+    let original = std::mem::replace(&mut sites[0], start(&image, None));
+    write_and_link(&sites, "xy");
+    for row in &rows {
+        match end {
+            End::Source => row.judge_older_source(&sites[source], &sites[target], way == Way::StoppedCopy),
+            End::Target => row.expect(&sites[target], "abxy"),
+        }
+        match (way, end, row.kind) {
+            (Way::Clone, End::Target, _) => row.expect(&original, "abxy"),
+            (Way::Clone, End::Source, LinkKind::Copy) => {
+                row.write(&original, 'c');
+                row.link(&original, &sites[target]);
+                row.expect(&sites[target], "abcxy");
+            }
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn a_cloned_source_replaces_nothing_newer() {
+    go_back(End::Source, Way::Clone);
+}
+
+#[test]
+#[ignore = "`cargo xtask stores` runs this test"]
+fn every_link_goes_on_rightly_or_stops_whichever_end_goes_back_in_whichever_way() {
+    for end in [End::Source, End::Target] {
+        for way in [Way::StoppedCopy, Way::Snapshot, Way::Clone, Way::Backup] {
+            go_back(end, way);
+        }
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask stores` runs this test"]
+fn a_home_that_returns_to_its_days_as_a_mirror_does_not_lead_with_that_data() {
+    let dir = TestDir::new();
+    let first = start(&dir.path().join("first"), None);
+    let mut second = start(&dir.data(), None);
+    let row = Row { kind: LinkKind::Mirror, data: Data::Offsets, namespace: "shop".to_owned() };
+    row.prepare(&first, &second);
+    row.write(&first, 'a');
+    row.link(&first, &second);
+    row.expect(&second, "a");
+    second.signal("-STOP");
+    assert!(Command::new("cp").arg("-R").arg(dir.data()).arg(dir.path().join("image")).status().unwrap().success());
+    second.signal("-CONT");
+    row.write(&first, 'b');
+    run(&second, "link switch l --namespace shop --yes", "");
+    run(&second, "link wait l --namespace shop", "");
+    second.kill();
+    let _restored = start(&dir.path().join("image"), None);
+    until(|| row.status(&first)["state"] == "split");
+    assert_eq!(row.read(&first), "ab");
+}
+
+#[test]
+fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_nothing() {
+    let dir = TestDir::new();
+    let mut old = start(&dir.data(), None);
+    let new = start(&dir.path().join("new"), None);
+    let all = |site: &Node, lines: &[&str]| lines.iter().for_each(|line| drop(run(site, line, "")));
+    let put = |site: &Node, topic: &str, key: &str, value: &str| {
+        call(site, &format!("POST /v1/topics/{topic}/records"), json!({ "key": key, "value": value }))
+    };
+    let records = |topic: &str| run(&new, &format!("consume {topic} --format %k=%v, --server {}", new.kafka), "");
+    let link =
+        |old: &Node| run(&new, &format!("link create dr --kind mirror --from {}", super::sites::listener(old)), "");
+    let readiness = |site: &Node| site.get("/readyz?namespace=%2F").1;
+    let warns = |site: &Node, code: &str| get(site, "advice")["findings"].to_string().contains(code);
+
+    all(&old, &["topic create t --config cleanup.policy=compact", "queue create deleted", "namespace create shop"]);
+    all(&old, &["topic create forgotten --namespace shop"]);
+    put(&old, "t", "account", "first");
+    all(&old, &["trigger create idle --topic t --to queue:deleted", "trigger pause idle"]);
+    let kafka = |site: &Node| {
+        kafka_client::Client::connect(&site.kafka.to_string(), kafka_client::Config::new("test")).unwrap()
+    };
+    assert_eq!(kafka(&old).commit("g", &Default::default(), &[(("t".to_owned(), 0), 1)].into()), Ok(0));
+    let position = "consumerGroup=pullers topic=t queueId=0";
+    RocketMqClient::connect(&old).ok(&request(PUT_GROUP, "").with_body(r#"{"groupName":"pullers"}"#));
+    RocketMqClient::connect(&old).ok(&request(UPDATE_OFFSET, &format!("{position} commitOffset=1")));
+    assert!(!warns(&old, "unmirrored"));
+    link(&old);
+    all(&new, &["link wait dr", "link pause dr"]);
+    assert!(warns(&old, "unmirrored") && warns(&new, "no_standby_administrator"));
+    run(&new, "user create operator --admin", "a long secret");
+    assert!(!warns(&new, "unmirrored") && !warns(&new, "no_standby_administrator"));
+    until(|| get(&old, "connections?protocol=links")["total"] == 0);
+
+    all(&old, &["topic create fresh --config retention.ms=123456789", "queue create q", "exchange create e"]);
+    call(&old, "POST /v1/exchanges/e/bindings", json!({ "destination": "q", "key": "k" }));
+    call(&old, "POST /v1/messages", json!({ "exchange": "e", "key": "k", "payload": "word-q" }));
+    call(&old, "POST /v1/subjects/s/versions", json!({ "schema": "\"string\"" }));
+    put(&old, "fresh", "k", "v");
+    all(&old, &["queue create copies", "trigger create late --topic fresh --to queue:copies", "exchange create both"]);
+    all(&old, &["user create late --no-password", "permission set late --read .*"]);
+    [("account", "older"), ("other", "1"), ("other", "2")].iter().for_each(|(key, value)| put(&old, "t", key, value));
+    let mut device = MqttClient::connect(&old, "id=lamp durable");
+    assert_eq!(device.ask("subscribe 1 lamp/set:1"), "suback 1 01");
+    old.kill();
+
+    all(&new, &["link promote --force"]);
+    let end = &get(&new, "topics/t")["partitions"][0]["end_offset"];
+    assert_eq!(*end, kafka(&new).committed("g").unwrap().into_values().next().unwrap().committed_offset);
+    let pulled = RocketMqClient::connect(&new).ok(&request(QUERY_OFFSET, position));
+    assert_eq!(pulled.fields.get("offset"), Some(&*end.to_string()));
+    assert_eq!(get(&new, "triggers/idle")["backlog"], 0);
+    put(&new, "t", "account", "newest");
+    all(&new, &["trigger delete idle --yes", "queue delete deleted --yes", "exchange create both --type fanout"]);
+
+    let old = start(&dir.data(), None);
+    assert!(readiness(&old).starts_with("waiting") && readiness(&new) == "ready\n");
+    link(&old);
+    all(&new, &["link resume dr", "link wait dr"]);
+    assert!(readiness(&old).starts_with("elsewhere"));
+    let said = run(&old, "link orphans export", "");
+    let (remark, export) = said.split_once('\n').unwrap();
+    assert!(remark.contains("user late"), "{said}");
+    // One request for each line shows that a key's later orphan replaces its earlier one.
+    let said: String = export.lines().map(|line| run(&new, "link orphans republish -", line)).collect();
+    assert!(said.contains("conflict: key account") && said.contains("conflict: exchange both"), "{said}");
+    assert_eq!(said.matches("conflict: ").count(), 2, "{said}");
+    assert_eq!(records("t"), "account=first,account=newest,other=1,other=2,");
+    assert_eq!(records("fresh"), "k=v,");
+    for (path, text) in [
+        ("topics/fresh", "123456789"),
+        ("queues/q/messages/0", "word-q"),
+        ("bindings", "\"k\""),
+        ("subjects/s/versions/1", "string"),
+        ("exchanges/both", "fanout"),
+    ] {
+        assert!(get(&new, path).to_string().contains(text), "{path}");
+    }
+    until(|| get(&new, "queues/copies")["ready"] == 1);
+    assert_eq!(["/v1/queues/deleted", "/v1/triggers/idle"].map(|path| new.get(path).0), [404; 2]);
+    assert_eq!(MqttClient::connect(&new, "id=app").ask("publish lamp/set on qos=1 id=1"), "puback 1");
+    assert!(MqttClient::connect(&new, "id=lamp durable").hear().starts_with("publish lamp/set on"));
+    all(&old, &["link orphans discard --yes"]);
+    assert_eq!(get(&old, "site")["orphan_records"], 0);
+}
