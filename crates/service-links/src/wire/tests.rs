@@ -90,7 +90,26 @@ fn every_frame_arrives_whole_at_the_price_that_its_sender_counted() {
 fn the_layout_changes_only_with_the_version() {
     let hello = b"\0\0\0\x1f\0polylog sitelink\x01\x02\x01/\x01\x03ann\x04hush";
     assert!(stream().starts_with(&[&hello[..], b"\0\0\0\x03\x01\x01t"].concat()), "these two layouts never change");
-    assert_eq!((VERSIONS, model::crc::crc32c(&stream())), (1..=1, 1_564_697_533), "a new layout needs a new version");
+    assert_eq!((VERSIONS, model::crc::crc32c(&stream())), (1..=2, 1_564_697_533), "a new layout needs a new version");
+}
+
+#[test]
+fn the_frames_of_version_2_keep_their_layout() {
+    let address = Address { topic: TopicId([1; 16]), index: 2 };
+    let position = Position { history: HistoryId(3), offset: Offset(4) };
+    let ancestry = kernel::mirror::ancestry::Ancestry { starts: vec![position], epoch: model::LeaderEpoch(5) }.encode();
+    let resumed = vec![(address, Resumed { position, until: Offset(6), has_diverged: true })];
+    let frames = [
+        Frame::Call(Call::AlignHistories(vec![((address, Bytes::new()), ancestry.clone())])),
+        Frame::Call(Call::Applied),
+        Frame::Call(Call::Position { shard: ShardId(7), position }),
+        Frame::Call(Call::RolledBack),
+        Frame::Call(Call::Resume(vec![SourceLog { address, ancestry, end: Offset(8) }])),
+        Frame::Answer(Response::Applied(vec![(ShardId(9), position)])),
+        Frame::Answer(Response::Resumed { resumed, stalls: Vec::new() }),
+    ];
+    let stream: Vec<u8> = frames.iter().flat_map(|frame| frame.encode().0.concat()).collect();
+    assert_eq!(model::crc::crc32c(&stream), 982_263_484, "a new layout needs a new version");
 }
 
 #[test]

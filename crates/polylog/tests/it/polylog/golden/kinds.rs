@@ -29,6 +29,12 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note KeptOffsets 0",
     "logged note Clock 0",
     "checkpointed note Clock 0",
+    "logged note CopyHistories 0",
+    "checkpointed note CopyHistories 0",
+    "logged note Openings 0",
+    "checkpointed note Openings 0",
+    "logged note Ancestries 0",
+    "checkpointed note Ancestries 0",
 ];
 /// Kinds that no script can catch, because they last for milliseconds.
 const FLEETING: [&str; 5] = [
@@ -42,11 +48,11 @@ const FLEETING: [&str; 5] = [
     "checkpointed note Fanouts 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 23] = {
+pub const COORDINATORS: [CoordinatorNumber; 26] = {
     use CoordinatorNumber::{
-        Access, AccountUsage, Clock, CopyPositions, DelayCounts, Events, Fanouts, Jobs, KafkaConfigs, KafkaGroups,
-        KeptOffsets, KeptTrims, Lineages, Links, MqttSessions, Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs,
-        Transactions,
+        Access, AccountUsage, Ancestries, Clock, CopyHistories, CopyPositions, DelayCounts, Events, Fanouts, Jobs,
+        KafkaConfigs, KafkaGroups, KeptOffsets, KeptTrims, Lineages, Links, MqttSessions, Openings, Outbox, Recalls,
+        RocketMq, Schemas, Sites, SqlJobs, Sqs, Transactions,
     };
     [
         KafkaGroups,
@@ -72,6 +78,9 @@ pub const COORDINATORS: [CoordinatorNumber; 23] = {
         KeptTrims,
         KeptOffsets,
         Clock,
+        CopyHistories,
+        Openings,
+        Ancestries,
     ]
 };
 
@@ -98,6 +107,9 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         | CoordinatorNumber::KeptTrims
         | CoordinatorNumber::KeptOffsets
         | CoordinatorNumber::Clock
+        | CoordinatorNumber::CopyHistories
+        | CoordinatorNumber::Openings
+        | CoordinatorNumber::Ancestries
         | CoordinatorNumber::AccountUsage => None,
     }
 }
