@@ -167,8 +167,8 @@ pub enum Cause {
     OwnerDeleted,
     /// The owner lacks a right. The pause ends by itself with that right.
     Rights,
-    /// The topic has more than [`PARTITIONS_MAX`] partitions.
-    Partitions,
+    /// The topic is deleted, or has more than [`PARTITIONS_MAX`] partitions. Never stored.
+    Topic,
     /// This site is not the namespace's home. The pause ends with a promotion.
     Mirror,
 }

@@ -317,6 +317,12 @@ impl StateStore for SqlJobs {
         self.store.apply(pair);
     }
 
+    fn definition_keys(&self, topic: TopicId) -> Vec<Bytes> {
+        let tables = self.store.entries.iter().filter(|(_, entry)| entry.fixed.topic_id == Some(topic.0));
+        // A removal ends with the fixed part, and a restore must begin with it.
+        tables.flat_map(|(key, _)| key.remove().into_iter().rev()).map(|pair| pair.key).collect()
+    }
+
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let tables = self.store.entries.iter().filter(|(_, entry)| entry.fixed.topic_id == Some(topic.0));
         let pairs: Vec<KvPair> = tables.flat_map(|(key, _)| key.remove()).collect();

@@ -115,6 +115,11 @@ impl Attributes {
         self.text(attribute.name).and_then(|text| attribute.parse(text)).unwrap_or(attribute.default)
     }
 
+    /// 0 for a queue that another protocol has declared.
+    pub fn created_s(&self) -> u64 {
+        self.text(CREATED).and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+
     pub fn is_fifo(&self) -> bool {
         self.text(FIFO_QUEUE) == Some("true")
     }

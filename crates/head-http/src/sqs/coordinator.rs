@@ -2,7 +2,8 @@
 //! Numbers the messages of FIFO queues, and keeps a repeated message out for five minutes.
 //!
 //! ```text
-//! key:    0 | the first sequence number u64, big-endian
+//! key:    1 | namespace u64 | the first sequence number u64      big-endian; a mirror gets these pairs
+//!         0 | the first sequence number u64                      before format 5; these pairs stay at their site
 //! value:  expiry ms u64 | for each message { fingerprint, 16 bytes | message id, 16 bytes }
 //! ```
 //! One key-value pair holds the messages of one request, which have consecutive numbers.
@@ -27,15 +28,16 @@ use kernel::api::live_state::HandoverState;
 use kernel::api::queue::{QueueError, Routed};
 use kernel::auth::{Action, CopyOf, Resource};
 use kernel::{Command, Ctx, Reply};
-use model::{ConnectionId, Now, PartitionId, RequestId};
+use model::{ConnectionId, NamespaceId, Now, PartitionId, RequestId};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const WHICH: u8 = CoordinatorNumber::Sqs as u8;
 const WINDOW_MS: u64 = 5 * 60 * 1000;
 /// Each millisecond has a million sequence numbers, and 64 bits last until the year 2527.
 const SEQUENCE_SHIFT: u32 = 20;
-const SENT: u8 = 0;
+const LOCAL: u8 = 0;
+const MIRRORED: u8 = 1;
 const EXPIRY_BYTES: usize = 8;
 const ROW_BYTES: usize = 32;
 /// A key-value pair's entry in a map and its allocation, and the shard's entry for the pair's account.
@@ -48,8 +50,18 @@ const SWEPT_MAX: usize = 2_048;
 const SWEEP_PAUSE_MS: u64 = 1_000;
 /// The pause after a sweep that has reached [`SWEPT_MAX`].
 const BUSY_PAUSE_MS: u64 = 10;
+/// The pause while only mirrored pairs remain, which a sweep walks through in vain.
+const MIRROR_PAUSE_MS: u64 = 60_000;
 
 type Fingerprint = [u8; 16];
+
+/// The numbers of two namespaces may overlap, because the namespaces may be at home at different sites.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    first: u64,
+    /// `None` before format 5.
+    namespace: Option<NamespaceId>,
+}
 
 /// Sends messages to one FIFO queue.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
@@ -60,6 +72,10 @@ pub struct Request {
     pub queue_id: PartitionId,
     pub deduplicates_by_group: bool,
     pub messages: Vec<Outgoing>,
+    /// The queue's time of creation, or 0 if unknown. Tells apart two queues of one name to which two sites have given
+    /// the same id. `None` before format 5, whose requests end before this field.
+    #[borsh(skip)]
+    pub created_s: Option<u64>,
 }
 
 /// The identity of a stored message. A duplicate gets the identity of the first message.
@@ -85,11 +101,17 @@ pub type Answer = Vec<Result<Accepted, NotStored>>;
 #[derive(Debug, Default)]
 pub struct Deduplicator {
     /// The values of the key-value pairs, by their first sequence number.
-    pairs: BTreeMap<u64, Box<[u8]>>,
-    /// The latest sequence number of each fingerprint.
+    pairs: BTreeMap<Key, Box<[u8]>>,
+    /// The latest sequence number of each fingerprint, under [`Key::indexed`].
     index: BTreeMap<Fingerprint, u64>,
     /// The generation of each queue that has been purged. The kernel stores these, and charges their memory.
     generations: BTreeMap<PartitionId, u64>,
+    /// The id that each queue from another site has there. The kernel stores and charges these too.
+    origins: BTreeMap<PartitionId, PartitionId>,
+    /// The namespaces whose pairs another site deletes.
+    suspended: BTreeSet<NamespaceId>,
+    /// The latest expiry of a pair from before format 5.
+    local_expiry_ms: u64,
     sequence_next: u64,
     bytes: u64,
     log_capacity: LogCapacity,
@@ -104,24 +126,60 @@ struct Plan {
     accepted: Vec<Accepted>,
     /// The sequence number of the first new message. Lower numbers belong to earlier requests.
     first: u64,
+    namespace: Option<NamespaceId>,
     /// The positions of the new messages in the request, with their fingerprints.
     new: Vec<(usize, Fingerprint)>,
 }
 
 impl Request {
-    /// Covers the queue's `generation`, so that a purged message keeps no later message out, as on AWS.
-    fn fingerprint(&self, ctx: &Ctx, generation: Option<&u64>, message: &Outgoing) -> Fingerprint {
+    pub fn encode(&self) -> Bytes {
+        let mut input = borsh::to_vec(self).expect("a vector takes every write");
+        input.extend(self.created_s.into_iter().flat_map(u64::to_le_bytes));
+        input.into()
+    }
+
+    fn decode(mut input: &[u8]) -> Option<Request> {
+        let request = Request::deserialize(&mut input).ok()?;
+        let created_s = if input.is_empty() { None } else { Some(borsh::from_slice(input).ok()?) };
+        Some(Request { created_s, ..request })
+    }
+
+    /// `queue` has hashed the queue's identity. The result also covers the queue's `generation`, so that a purged
+    /// message keeps no later message out, as on AWS.
+    fn fingerprint(&self, queue: &Sha256, generation: Option<&u64>, message: &Outgoing) -> Fingerprint {
         let group = message.group.as_deref().filter(|_| self.deduplicates_by_group);
-        let hash =
-            Sha256::new().chain_update(ctx.namespace.0.to_le_bytes()).chain_update(self.queue_id.0.to_le_bytes());
         // Neither id contains a space.
-        let hash = hash.chain_update(group.unwrap_or_default()).chain_update(" ");
+        let hash = queue.clone().chain_update(group.unwrap_or_default()).chain_update(" ");
         let mut hash = hash.chain_update(message.deduplication_id.as_deref().unwrap_or_default());
         if let Some(generation) = generation {
             hash = hash.chain_update(" ").chain_update(generation.to_le_bytes());
         }
         let digest = hash.finalize();
         std::array::from_fn(|at| digest[at])
+    }
+}
+
+impl Key {
+    fn encode(self) -> Bytes {
+        match self.namespace {
+            Some(namespace) => [&[MIRRORED][..], &namespace.0.to_be_bytes(), &self.first.to_be_bytes()].concat().into(),
+            None => [&[LOCAL][..], &self.first.to_be_bytes()].concat().into(),
+        }
+    }
+
+    fn decode(key: &[u8]) -> Option<Key> {
+        let (kind, numbers) = key.split_first()?;
+        let (namespace, first) = match (*kind, numbers.as_chunks()) {
+            (LOCAL, ([first], [])) => (None, first),
+            (MIRRORED, ([namespace, first], [])) => (Some(NamespaceId(u64::from_be_bytes(*namespace))), first),
+            _ => return None,
+        };
+        Some(Key { first: u64::from_be_bytes(*first), namespace })
+    }
+
+    /// A mirrored fingerprint cannot cover the namespace's id, which differs between sites. The index mixes it in.
+    fn indexed(namespace: Option<NamespaceId>, fingerprint: Fingerprint) -> Fingerprint {
+        (u128::from_le_bytes(fingerprint) ^ namespace.map_or(0, |namespace| namespace.0.into())).to_le_bytes()
     }
 }
 
@@ -139,20 +197,34 @@ impl Plan {
 }
 
 impl Deduplicator {
-    fn earlier(&self, now: Now, fingerprint: &Fingerprint) -> Option<Accepted> {
-        let sequence = *self.index.get(fingerprint)?;
-        let (first, value) = self.pairs.range(..=sequence).next_back()?;
-        let (_, id) = rows(value).nth((sequence - first) as usize)?;
+    fn earlier(&self, now: Now, namespace: Option<NamespaceId>, fingerprint: Fingerprint) -> Option<Accepted> {
+        let sequence = *self.index.get(&Key::indexed(namespace, fingerprint))?;
+        let mut before = self.pairs.range(..=Key { first: sequence, namespace });
+        let (key, value) = before.rfind(|(key, _)| key.namespace == namespace)?;
+        let (_, id) = rows(value).nth((sequence - key.first) as usize)?;
         (now.wall_ms < expiry_ms(value)).then_some(Accepted { id, sequence })
     }
 
     fn plan(&self, now: Now, ctx: &Ctx, request: &Request) -> Plan {
         let first = self.sequence_next.max(now.wall_ms << SEQUENCE_SHIFT).max(1);
-        let mut plan = Plan { accepted: Vec::new(), first, new: Vec::new() };
+        let namespace = request.created_s.map(|_| ctx.namespace);
+        let generation = self.generations.get(&request.queue_id);
+        let hash =
+            |one: u64, id: &PartitionId| Sha256::new_with_prefix(one.to_le_bytes()).chain_update(id.0.to_le_bytes());
+        let local = hash(ctx.namespace.0, &request.queue_id);
+        let origin = self.origins.get(&request.queue_id).unwrap_or(&request.queue_id);
+        let name = request.envelope.queue.as_bytes();
+        let mirrored = request.created_s.map(|created_s| hash(created_s, origin).chain_update(name).chain_update([0]));
+        let mut plan = Plan { accepted: Vec::new(), first, namespace, new: Vec::new() };
         for (at, message) in request.messages.iter().enumerate() {
-            let fingerprint = request.fingerprint(ctx, self.generations.get(&request.queue_id), message);
+            let fingerprint = request.fingerprint(mirrored.as_ref().unwrap_or(&local), generation, message);
             let twin = plan.new.iter().find(|(_, other)| *other == fingerprint).map(|(at, _)| plan.accepted[*at]);
-            let accepted = twin.or_else(|| self.earlier(now, &fingerprint)).unwrap_or_else(|| {
+            let mut known = twin.or_else(|| self.earlier(now, namespace, fingerprint));
+            // The pairs from before format 5 count until they expire.
+            if known.is_none() && namespace.is_some() && now.wall_ms < self.local_expiry_ms {
+                known = self.earlier(now, None, request.fingerprint(&local, generation, message));
+            }
+            let accepted = known.unwrap_or_else(|| {
                 plan.new.push((at, fingerprint));
                 Accepted { id: message.id, sequence: first + plan.new.len() as u64 - 1 }
             });
@@ -183,14 +255,14 @@ impl Coordinator for Deduplicator {
     }
 
     fn intent(&self, now: Now, ctx: &Ctx, input: &Bytes) -> Option<Intent> {
-        let request: Request = borsh::from_slice(input).ok()?;
+        let request = Request::decode(input)?;
         let plan = Some(self.plan(now, ctx, &request)).filter(|plan| !plan.new.is_empty())?;
         Some(Intent { route: request.envelope.route(now.wall_ms, plan.new_messages(&request)), may_be_refused: true })
     }
 
     fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let CoordinatorCall { now, ctx, request_id, input, .. } = call;
-        let Ok(request) = borsh::from_slice::<Request>(input) else { return call.reply(encode(&Answer::new())) };
+        let Some(request) = Request::decode(input) else { return call.reply(encode(&Answer::new())) };
         let plan = self.plan(now, ctx, &request);
         if plan.new.is_empty() {
             return call.reply(encode(&plan.accepted.into_iter().map(Ok).collect()));
@@ -226,7 +298,8 @@ impl Coordinator for Deduplicator {
             for (at, fingerprint) in &plan.new[..stored_count] {
                 value.extend(fingerprint.iter().chain(&plan.accepted[*at].id));
             }
-            decision.pairs.push(KvPair { key: key_of(plan.first), value: Some(value.into()) });
+            let key = Key { first: plan.first, namespace: plan.namespace }.encode();
+            decision.pairs.push(KvPair { key, value: Some(value.into()) });
         }
         decision
     }
@@ -238,15 +311,27 @@ impl Coordinator for Deduplicator {
     fn handle_timeout(&mut self, now: Now) -> Decision {
         // A key-value pair from a clock that ran far ahead would otherwise keep all later pairs.
         let is_over = |value: &[u8]| !(now.wall_ms + 1..=now.wall_ms + 2 * WINDOW_MS).contains(&expiry_ms(value));
-        let over = self.pairs.iter().take_while(|(_, value)| is_over(value)).take(SWEPT_MAX);
-        let pairs: Vec<KvPair> = over.map(|(first, _)| KvPair { key: key_of(*first), value: None }).collect();
-        let pause_ms = match self.pairs.values().nth(pairs.len()) {
+        let own = self.pairs.iter().filter(|(key, _)| key.namespace.is_none_or(|it| !self.suspended.contains(&it)));
+        let over = own.clone().take_while(|(_, value)| is_over(value)).take(SWEPT_MAX);
+        let pairs: Vec<KvPair> = over.map(|(key, _)| KvPair { key: key.encode(), value: None }).collect();
+        let pause_ms = match own.map(|(_, value)| value).nth(pairs.len()) {
             Some(next) if is_over(next) => BUSY_PAUSE_MS,
             Some(next) => SWEEP_PAUSE_MS.max(expiry_ms(next) - now.wall_ms),
+            None if self.pairs.len() > pairs.len() => MIRROR_PAUSE_MS,
             None => SWEEP_PAUSE_MS,
         };
         self.sweep_due_us = now.mono_us_after_ms(pause_ms);
         Decision { pairs, ..Decision::default() }
+    }
+
+    fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {
+        if is_suspended {
+            self.suspended.insert(namespace);
+        } else {
+            self.suspended.remove(&namespace);
+            self.sweep_due_us = 0;
+        }
+        Decision::default()
     }
 
     fn observe(&mut self, change: ShardChange<'_>) {
@@ -254,6 +339,8 @@ impl Coordinator for Deduplicator {
             ShardChange::LogCapacity(capacity) => self.log_capacity = capacity,
             ShardChange::Purged { queue, generation: 0 } => drop(self.generations.remove(&queue)),
             ShardChange::Purged { queue, generation } => drop(self.generations.insert(queue, generation)),
+            ShardChange::Received { queue, origin: None } => drop(self.origins.remove(&queue)),
+            ShardChange::Received { queue, origin: Some(origin) } => drop(self.origins.insert(queue, origin)),
             _ => {}
         }
     }
@@ -264,9 +351,8 @@ impl StateStore for Deduplicator {
         WHICH
     }
 
-    /// A fingerprint covers this site's ids of the namespace and the queue.
-    fn mirroring(&self, _key: &[u8]) -> Mirroring {
-        Mirroring::Stays
+    fn mirroring(&self, key: &[u8]) -> Mirroring {
+        if key.first() == Some(&MIRRORED) { Mirroring::AFTER_KIND } else { Mirroring::Stays }
     }
 
     fn held_bytes(&self) -> u64 {
@@ -278,14 +364,15 @@ impl StateStore for Deduplicator {
     }
 
     fn knows(&self, key: &[u8], _value: Option<&[u8]>) -> bool {
-        first_of(key).is_some()
+        Key::decode(key).is_some()
     }
 
     fn apply(&mut self, pair: &KvPair) {
-        let Some(first) = first_of(&pair.key) else { return };
-        if let Some(before) = self.pairs.remove(&first) {
+        let Some(key) = Key::decode(&pair.key) else { return };
+        if let Some(before) = self.pairs.remove(&key) {
             self.bytes -= self.pair_bytes(&pair.key, &before);
-            for ((fingerprint, _), sequence) in rows(&before).zip(first..) {
+            for ((fingerprint, _), sequence) in rows(&before).zip(key.first..) {
+                let fingerprint = Key::indexed(key.namespace, fingerprint);
                 if self.index.get(&fingerprint) == Some(&sequence) {
                     self.index.remove(&fingerprint);
                 }
@@ -293,36 +380,31 @@ impl StateStore for Deduplicator {
         }
         let Some(value) = &pair.value else { return };
         self.bytes += self.pair_bytes(&pair.key, value);
-        for ((fingerprint, _), sequence) in rows(value).zip(first..) {
-            let latest = self.index.entry(fingerprint).or_default();
+        for ((fingerprint, _), sequence) in rows(value).zip(key.first..) {
+            let latest = self.index.entry(Key::indexed(key.namespace, fingerprint)).or_default();
             *latest = sequence.max(*latest);
             self.sequence_next = self.sequence_next.max(sequence + 1);
         }
-        self.pairs.insert(first, value[..].into());
+        if key.namespace.is_none() {
+            self.local_expiry_ms = self.local_expiry_ms.max(expiry_ms(value));
+        }
+        self.pairs.insert(key, value[..].into());
     }
 
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        for (first, value) in &self.pairs {
-            emit(KvPair { key: key_of(*first), value: Some(Bytes::copy_from_slice(value)) });
+        for (key, value) in &self.pairs {
+            emit(KvPair { key: key.encode(), value: Some(Bytes::copy_from_slice(value)) });
         }
     }
 
     fn get(&self, key: &Bytes) -> Option<Bytes> {
-        self.pairs.get(&first_of(key)?).map(|value| Bytes::copy_from_slice(value))
+        self.pairs.get(&Key::decode(key)?).map(|value| Bytes::copy_from_slice(value))
     }
 }
 
 /// The memory of a key-value pair with this many messages.
 fn memory_bytes(count: usize) -> u64 {
     (PAIR_BYTES + count * (ROW_BYTES + INDEX_BYTES)) as u64
-}
-
-fn key_of(first: u64) -> Bytes {
-    [&[SENT][..], &first.to_be_bytes()].concat().into()
-}
-
-fn first_of(key: &[u8]) -> Option<u64> {
-    Some(u64::from_be_bytes(key.strip_prefix(&[SENT])?.try_into().ok()?))
 }
 
 fn expiry_ms(value: &[u8]) -> u64 {
@@ -369,14 +451,15 @@ mod tests {
             (message.id, message.deduplication_id) = ([now.mono_us as u8 ^ id as u8; 16], Some(id.into()));
             message
         };
+        // The upgrade to format 5 follows the first send.
+        let created_s = (now.wall_ms > START_MS + 1).then_some(0);
         let envelope = Envelope { queue: "q.fifo".into(), sender: "ann".into(), delay_ms: 0, client: None };
         let messages = ids.chars().map(message).collect();
-        let request = Request { envelope, queue_id: PartitionId(1), deduplicates_by_group: false, messages };
+        let request = Request { envelope, queue_id: PartitionId(1), deduplicates_by_group: false, messages, created_s };
         let ctx = nobody(ConnectionId(1));
         let request_id = RequestId(1);
         let mut count = 0;
-        let call =
-            CoordinatorCall { now, ctx: &ctx, request_id, input: &borsh::to_vec(&request).unwrap().into(), capacity };
+        let call = CoordinatorCall { now, ctx: &ctx, request_id, input: &request.encode(), capacity };
         let mut decision = machine.handle(call);
         if let Some(InlineCommand { command: Command::Route(route), .. }) = decision.inline_commands.pop() {
             count = route.batch.header().record_count;

@@ -78,6 +78,12 @@ pub trait StateStore: Any + Send {
         Vec::new()
     }
 
+    /// Like [`StateStore::offset_keys`], for definitions that also hold the topic's name. These pairs return only under
+    /// that name, because a later topic of the name may have such definitions of its own.
+    fn definition_keys(&self, _topic: TopicId) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// Emits all durable state for a checkpoint, in any order that `apply` accepts. Keys are unique.
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair));
 
@@ -393,6 +399,9 @@ pub enum ShardChange<'a> {
     /// A purge has begun this generation of a durable queue. Recovery repeats the latest change of each queue. The
     /// deletion of a queue returns it to generation 0.
     Purged { queue: model::PartitionId, generation: u64 },
+    /// A mirror has received a queue, which has the id `origin` at the site that created it. Recovery repeats this
+    /// change. `None` follows when the queue ends.
+    Received { queue: model::PartitionId, origin: Option<model::PartitionId> },
 }
 
 /// The owner of a key-value pair, as far as mirrors are concerned.

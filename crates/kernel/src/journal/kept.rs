@@ -7,9 +7,13 @@ use crate::api::account::Account;
 use crate::api::coordinator::{DECISION_BYTES_MAX, KvPair, plain_pair_bytes};
 use crate::catalog::Topic;
 use crate::format::v1::entry::Entry;
+use crate::format::v1::fields::Fields;
+use crate::format::v1::routes::{put_binding, read_binding};
 use crate::journal::Journal;
+use crate::routing::{Binding, Destination};
 use crate::tables::kept::{KEPT_OFFSETS, KEPT_TRIMS, KeptOffset, KeptOffsets, KeptTrim, KeptTrims, TRIMS_MAX};
 use crate::telemetry::refusal::Requester;
+use bytes::Bytes;
 use model::format::Format;
 use model::{Lsn, NamespaceId, Offset, PartitionId, TopicId};
 
@@ -51,13 +55,26 @@ impl Journal {
     /// The entries that keep the groups' offsets in a topic. Call before the topic's `TopicDelete`, which makes the
     /// coordinators forget the offsets, and log the entries after it.
     pub(crate) fn offset_entries(&self, topic: &Topic) -> Vec<Entry> {
+        if !self.config.format.allows(Format::V5) {
+            return Vec::new();
+        }
         let mut offsets = Vec::new();
-        for (which, hosted) in self.state.stores.iter().filter(|_| self.config.format.allows(Format::V5)) {
-            for key in hosted.store().offset_keys(topic.id) {
-                let Some(value) = hosted.store().get(&key) else { continue };
-                let user = self.state.account_usage().and_then(|usage| usage.account(*which, &key)?.user.clone());
-                offsets.push(KeptOffset { which: *which, key, value, user });
+        for (which, hosted) in &self.state.stores {
+            let store = hosted.store();
+            for (keys, needs_name) in [(store.offset_keys(topic.id), false), (store.definition_keys(topic.id), true)] {
+                for key in keys {
+                    let Some(value) = store.get(&key) else { continue };
+                    let user = self.state.account_usage().and_then(|usage| usage.account(*which, &key)?.user.clone());
+                    offsets.push(KeptOffset { which: *which, key, value, user, needs_name });
+                }
             }
+        }
+        let log = topic.partitions.first().map(|first| Destination::Queue(first.partition));
+        for binding in log.into_iter().flat_map(|log| self.state.routes.router().leading_to(log)) {
+            let mut encoded = Vec::new();
+            put_binding(&mut encoded, &binding);
+            let value = encoded.into();
+            offsets.push(KeptOffset { which: KEPT_OFFSETS, key: Bytes::new(), value, user: None, needs_name: true });
         }
         let bytes: u64 = offsets.iter().map(|offset| plain_pair_bytes(&offset.key, &offset.value)).sum();
         if bytes > 0 && (bytes > DECISION_BYTES_MAX as u64 || !self.has_capacity_for_pairs()) {
@@ -75,11 +92,17 @@ impl Journal {
         rows.map(|(_, offset)| offset.clone()).collect()
     }
 
-    /// Gives the coordinators their pairs back, and charges the same users as before.
-    pub(crate) fn restore_offsets(&mut self, namespace: NamespaceId, offsets: Vec<KeptOffset>) {
-        for KeptOffset { which, key, value, user } in offsets {
-            self.log(Entry::KvPair { which, pair: KvPair { key: key.clone(), value: Some(value) } });
-            self.charge_pair(which, &key, &Account { namespace, user });
+    /// Gives the coordinators their pairs back, and charges the same users as before. Returns the kept bindings.
+    pub(crate) fn restore_offsets(&mut self, namespace: NamespaceId, offsets: Vec<KeptOffset>) -> Vec<Binding> {
+        let mut bindings = Vec::new();
+        for KeptOffset { which, key, value, user, .. } in offsets {
+            if which == KEPT_OFFSETS {
+                bindings.push(read_binding(&mut Fields::of(&value)));
+            } else {
+                self.log(Entry::KvPair { which, pair: KvPair { key: key.clone(), value: Some(value) } });
+                self.charge_pair(which, &key, &Account { namespace, user });
+            }
         }
+        bindings
     }
 }

@@ -46,6 +46,7 @@ use crate::tables::copy_positions::{COPY_HISTORIES, COPY_POSITIONS};
 use crate::tables::delay_counts::{self, DELAY_COUNTS, DelayCount, DelayCounts};
 use crate::tables::histories::{ANCESTRIES, Ancestries};
 use crate::tables::kept::{self, KEPT_TRIMS};
+use crate::tables::lineages::{self, LINEAGES};
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -643,6 +644,11 @@ impl State {
             if self.machine::<DelayCounts>(which).is_some_and(|all| all.of(queue).generation != generation) {
                 self.coordinators_mut().for_each(|each| each.observe(ShardChange::Purged { queue, generation }));
             }
+        }
+        if which == LINEAGES
+            && let Some(change) = lineages::change_in(pair)
+        {
+            self.coordinators_mut().for_each(|each| each.observe(change));
         }
         let Some(hosted) = self.stores.get_mut(&which) else { return };
         let copies = |hosted: &HostedStore| hosted.coordinator().map_or_else(Vec::new, |it| it.copies(&pair.key));

@@ -236,6 +236,11 @@ impl StateStore for Jobs {
         }
     }
 
+    /// Without its marks, a restored topic would offer the dead letters again that a redrive has already sent back.
+    fn offset_keys(&self, topic: TopicId) -> Vec<Bytes> {
+        vec![marks_key(topic)]
+    }
+
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let key = marks_key(topic);
         if !self.pairs.contains_key(&key) {

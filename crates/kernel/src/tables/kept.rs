@@ -58,6 +58,7 @@ pub(crate) fn kept_from(pair: &KvPair) -> Option<(PartitionId, Option<Offset>)> 
 }
 
 /// A pair with a group's offset, which the coordinator `which` forgot when the topic was set aside.
+/// If `which` is [`KEPT_OFFSETS`] itself, the value is a binding that led to the topic.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(crate) struct KeptOffset {
     pub which: u8,
@@ -65,6 +66,8 @@ pub(crate) struct KeptOffset {
     pub value: Bytes,
     /// The user who was charged for the pair.
     pub user: Option<Arc<str>>,
+    /// The pair returns only if the topic gets its former name back.
+    pub needs_name: bool,
 }
 
 pub(crate) type KeptOffsets = Table<OffsetRow>;

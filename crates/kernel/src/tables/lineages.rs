@@ -25,7 +25,7 @@
 //! ```
 //! Bound: a queue has one pair of kind 1 or 3, which ends with the queue. A promotion replaces all of kinds 2 and 6.
 
-use crate::api::coordinator::{KvPair, Mirroring};
+use crate::api::coordinator::{KvPair, Mirroring, ShardChange};
 use crate::format::v1::entry::Entry;
 use crate::mirror::ancestry::{HistoryId, Position};
 use crate::tables::table::{Codec, Row, Table};
@@ -158,6 +158,13 @@ impl Lineage {
     pub(crate) fn forked(self, namespace: NamespaceId, after: u64, end: u64) -> Entry {
         Key::Forked(namespace, self.uid).put(&[self.fork, after, end])
     }
+}
+
+/// The news for coordinators in one of this table's pairs.
+pub(crate) fn change_in(pair: &KvPair) -> Option<ShardChange<'static>> {
+    let Key::Received(queue) = Key::decode(&pair.key)? else { return None };
+    let id = pair.value.as_ref().and_then(|value| value.as_chunks().0.get(1));
+    Some(ShardChange::Received { queue, origin: id.map(|id| PartitionId(u64::from_le_bytes(*id))) })
 }
 
 /// The entry for a queue of orphans. Records with their own routes have no `former_name`.

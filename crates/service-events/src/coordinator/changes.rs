@@ -32,7 +32,7 @@ const DEFINITION_BYTES_MAX: usize = 128 * 1024;
 const KEY_BYTES_MAX: usize = 255;
 
 /// Adds the deletion of a definition and of its queues. The caller has checked the right.
-pub(super) fn add_deletion(decision: &mut Decision, ctx: &Ctx, id: &Id) {
+fn add_deletion(decision: &mut Decision, ctx: &Ctx, id: &Id) {
     decision.pairs.push(KvPair { key: id.key(), value: None });
     decision.inline_commands.extend(id.queues().map(|name| queue_deletion(ctx, name.into())));
 }
@@ -116,8 +116,11 @@ impl Events {
             }
         }
         self.check_circles(id.namespace, &trigger)?;
-        let run = match before.as_ref().and_then(Definition::trigger) {
-            Some((_, run)) if run.topic == topic.id.0 => run.clone(),
+        // A trigger whose topic was deleted begins anew at the end of a later topic with the same name.
+        let lacks_topic = before.as_ref().is_some_and(|it| self.maintenance.lacks_topic(&self.catalog, &id, it));
+        let former = before.as_ref().and_then(Definition::trigger);
+        let run = match former.filter(|(former, _)| !lacks_topic || former.topic != trigger.topic) {
+            Some((_, run)) if run.topic == topic.id.0 && !lacks_topic => run.clone(),
             Some(_) => {
                 return Err(EventsError::Invalid("a trigger keeps its topic; create another trigger".to_owned()));
             }
@@ -196,9 +199,7 @@ impl Events {
         match entry.authorized_owner.as_ref().err() {
             None if definition.pause.take().is_none() => Ok(call.answer::<Resume>((), Decision::default())),
             None => Ok(self.keep::<Resume>(call, &id, definition)),
-            Some(Pause { cause: Cause::Partitions, .. }) => {
-                Err(EventsError::Invalid(format!("a trigger's topic has at most {PARTITIONS_MAX} partitions")))
-            }
+            Some(Pause { cause: Cause::Topic, reason }) => Err(EventsError::Invalid(reason.clone())),
             Some(Pause { cause: Cause::Mirror, .. }) => {
                 Err(EventsError::Invalid(format!("resume the {kind} at the home site")))
             }

@@ -5,16 +5,18 @@
 //!
 //! - A definition pauses while its owner lacks a right. Nothing is stored, so the pause ends by itself.
 //! - The deletion of a user pauses that user's definitions durably. A later user of the same name inherits nothing.
-//! - The deletion of a topic deletes its triggers with their queues.
+//! - The deletion of a topic stops its triggers, which keep their dead letters. The kernel keeps their cursors with the
+//!   topic, so they go on if the topic is restored under its name.
 //! - A trigger's key-value pair grows with its topic, so the owner pays for the new partitions.
 //! - A mirror pauses every definition, and leaves the cleanup to the home site.
 
+use super::Events;
 use super::store::{Body, Definition, Id, cursors_key};
-use super::{Events, changes};
 use crate::definitions::{Cause, PARTITIONS_MAX, Pause};
 use crate::watch::system_ctx;
 use kernel::api::coordinator::{Decision, KvPair};
 use kernel::auth::Access;
+use kernel::telemetry::refusal::Requester;
 use kernel::{Catalog, Ctx};
 use model::{ConnectionId, NamespaceId, Now, TopicId};
 use std::collections::BTreeSet;
@@ -30,6 +32,8 @@ pub(super) const NOBODY: ConnectionId = ConnectionId(0);
 pub(super) struct Maintenance {
     /// The topics whose triggers and cursors may not fit together any longer.
     pub topics: BTreeSet<TopicId>,
+    /// The deleted topics that still have triggers.
+    pub deleted: BTreeSet<TopicId>,
     /// The definitions of deleted users.
     ownerless: BTreeSet<Id>,
     has_new_rights: bool,
@@ -40,6 +44,13 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub fn is_due(&self) -> bool {
         self.has_new_rights || !self.topics.is_empty() || !self.ownerless.is_empty()
+    }
+
+    /// True for a trigger whose topic is deleted. Rights go by names, so a restore under another name does not count.
+    pub fn lacks_topic(&self, catalog: &Catalog, id: &Id, definition: &Definition) -> bool {
+        let Some((trigger, run)) = definition.trigger() else { return false };
+        let found = catalog.by_id(&system_ctx(id.namespace, NOBODY), TopicId(run.topic));
+        self.deleted.contains(&TopicId(run.topic)) || found.is_some_and(|found| *found.name != *trigger.topic)
     }
 
     /// The owner with the rights of today, or the reason why the definition cannot work.
@@ -61,9 +72,16 @@ impl Maintenance {
         if let Some(right) = definition.missing_right(&ctx) {
             return Err(lacks(format!("the owner {user} lacks the right to {right}")));
         }
+        if let Some((trigger, _)) = definition.trigger().filter(|_| self.lacks_topic(catalog, id, definition)) {
+            let reason = format!(
+                "the topic {0} was deleted; run `polylog topic restore {0}`, or create the topic and save the trigger",
+                trigger.topic
+            );
+            return Err(Pause { cause: Cause::Topic, reason });
+        }
         if partition_count(catalog, id, definition) > PARTITIONS_MAX {
             let reason = format!("the topic has more than {PARTITIONS_MAX} partitions");
-            return Err(Pause { cause: Cause::Partitions, reason });
+            return Err(Pause { cause: Cause::Topic, reason });
         }
         Ok(ctx)
     }
@@ -105,7 +123,18 @@ impl Events {
         let buses = &self.store.buses;
         if !buses.is_empty() {
             let changed = catalog.changed_since(&self.catalog).unwrap_or_else(|| buses.keys().copied().collect());
-            self.maintenance.topics.extend(changed.into_iter().filter(|topic| buses.contains_key(topic)));
+            for (topic, bus) in changed.into_iter().filter_map(|topic| buses.get_key_value(&topic)) {
+                self.maintenance.topics.insert(*topic);
+                self.maintenance.has_new_rights = true;
+                for id in &bus.triggers {
+                    let broker = system_ctx(id.namespace, NOBODY);
+                    if let (Some(gone), None) = (self.catalog.by_id(&broker, *topic), catalog.by_id(&broker, *topic)) {
+                        let vhost = self.access.namespace_name(id.namespace).map(|name| &**name);
+                        let change = format_args!("stopped: the topic {} was deleted", gone.name);
+                        Requester { vhost, ..Requester::default() }.changed(id, change);
+                    }
+                }
+            }
         }
         self.catalog = catalog.clone();
     }
@@ -140,12 +169,20 @@ impl Events {
         }
         // The key-value pairs of a decision mark their topic again, so the work goes on until a pass finds nothing.
         while let Some(topic) = self.maintenance.topics.pop_first() {
+            self.track_deletion(topic);
             let decision = self.tend_topic(now, topic);
             if !decision.pairs.is_empty() {
                 return Some(decision);
             }
         }
+        self.renew_rights();
         None
+    }
+
+    fn track_deletion(&mut self, topic: TopicId) {
+        let is_deleted = self.store.buses.get(&topic).is_some_and(|bus| !bus.cursors.contains_key(&0));
+        let deleted = &mut self.maintenance.deleted;
+        self.maintenance.has_new_rights |= if is_deleted { deleted.insert(topic) } else { deleted.remove(&topic) };
     }
 
     fn tend_topic(&mut self, now: Now, topic: TopicId) -> Decision {
@@ -162,14 +199,11 @@ impl Events {
             let deletion = |partition: &u32| KvPair { key: cursors_key(topic, *partition), value: None };
             return Decision { pairs: bus.cursors.keys().map(deletion).collect(), ..decision };
         }
-        let is_deleted = !bus.cursors.contains_key(&0);
         for id in bus.triggers.clone() {
             if decision.pairs.len() >= CHANGES_MAX {
                 break;
             }
-            if is_deleted {
-                changes::add_deletion(&mut decision, &system_ctx(id.namespace, NOBODY), &id);
-            } else if let Some(definition) = self.grown(&id) {
+            if let Some(definition) = self.grown(&id) {
                 decision.pairs.push(self.revised(now, &id, definition));
             }
         }

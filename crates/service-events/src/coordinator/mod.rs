@@ -287,7 +287,9 @@ impl StateStore for Events {
         let Events { store, access, catalog, .. } = self;
         let known = match Key::decode(&pair.key) {
             Some(Key::Definition(id)) => store.entries.get(&id).and_then(|entry| entry.definition.topic()),
-            Some(Key::Cursors(topic, _)) => Some(topic).filter(|topic| !store.buses.contains_key(topic)),
+            Some(Key::Cursors(topic, _)) => {
+                Some(topic).filter(|topic| !store.buses.contains_key(topic) || self.maintenance.deleted.contains(topic))
+            }
             None => None,
         };
         self.maintenance.topics.extend(known);
@@ -299,10 +301,17 @@ impl StateStore for Events {
         }
     }
 
-    /// The triggers follow in the maintenance, which can delete their queues in the same frame.
+    fn offset_keys(&self, topic: TopicId) -> Vec<Bytes> {
+        let partitions = self.store.buses.get(&topic).into_iter().flat_map(|bus| bus.cursors.keys());
+        partitions.map(|partition| store::cursors_key(topic, *partition)).collect()
+    }
+
+    /// The triggers stay, and the maintenance stops them.
     fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
-        let Some(bus) = self.store.buses.get(&topic) else { return Vec::new() };
-        let keys: Vec<Bytes> = bus.cursors.keys().map(|partition| store::cursors_key(topic, *partition)).collect();
+        if !self.store.buses.contains_key(&topic) {
+            return Vec::new();
+        }
+        let keys = self.offset_keys(topic);
         keys.iter().for_each(|key| self.apply(&KvPair { key: key.clone(), value: None }));
         self.maintenance.topics.insert(topic);
         keys

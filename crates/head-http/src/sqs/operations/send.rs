@@ -16,6 +16,7 @@ use contract::users::ANONYMOUS;
 use kernel::api::queue::{QueueError, Routed};
 use kernel::auth::Sender;
 use kernel::{Command, Reply};
+use model::format::Format;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -131,10 +132,11 @@ impl Service {
         let request = Request {
             envelope: self.envelope(queue, queue.attributes.number(&DELAY_S)),
             queue_id: queue.stats.queue.id,
+            created_s: self.call.catalog().format().allows(Format::V5).then(|| queue.attributes.created_s()),
             deduplicates_by_group: queue.attributes.deduplicates_by_group(),
             messages: messages.into_iter().map(|(message, _)| message).collect(),
         };
-        let input = borsh::to_vec(&request).expect("a vector takes every write").into();
+        let input = request.encode();
         drop(request);
         let command = Command::PublishVia { which: coordinator::WHICH, input };
         let Reply::Coordinated(answer) =

@@ -312,11 +312,14 @@ impl MirrorOps<'_> {
         let settings = kept.settings.with_sources(former.filter(|former| **former != *name));
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         check_log_capacity(self.journal, self.journal.has_capacity())?;
-        let offsets = self.journal.kept_offsets(id);
+        let has_former_name = Label::of(&kept.name).is_some_and(|label| *label.name == *name);
+        let mut offsets = self.journal.kept_offsets(id);
+        offsets.retain(|offset| has_former_name || !offset.needs_name);
         self.journal.begin_group(0);
         let restored = self.placements().put_mirrored_topic(now, ctx, &wanted, kept.owner.clone(), None);
         if restored.is_ok() {
-            self.journal.restore_offsets(ctx.namespace, offsets);
+            let bindings = self.journal.restore_offsets(ctx.namespace, offsets);
+            self.queues.with(self.journal).restore_bindings(ctx, &name, bindings);
         }
         self.journal.end_group();
         restored?;

@@ -50,6 +50,27 @@ impl QueueOps<'_> {
         }
     }
 
+    /// Binds a restored topic as it was bound at its deletion, in the names of the same authors.
+    pub(in crate::shard) fn restore_bindings(&mut self, ctx: &Ctx, topic: &Arc<str>, mut bindings: Vec<Binding>) {
+        let Some(destination) = self.log_id(ctx.namespace, topic).map(Destination::Queue) else { return };
+        bindings.sort_by_key(|binding| binding.number);
+        for kept in bindings {
+            let routes = &self.journal.state().routes;
+            let Some(source) = routes.get(kept.source).map(|exchange| exchange.name.clone()) else { continue };
+            let router = routes.router();
+            let binding = Binding { destination, number: router.number_next(), ..kept };
+            let fits = router.check(binding.source, destination, &binding.key, &binding.arguments) == Ok(false)
+                && router.check_cost(&binding).is_ok();
+            if fits && !self.is_denied(ctx.namespace, &source, &binding) {
+                self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))]);
+                self.subscribe_mirrored(ctx.namespace, &source);
+            } else {
+                let object = format_args!("binding of exchange {source} to topic {topic}");
+                ctx.audit(object, "not restored: a rule denies its author, or a limit is reached");
+            }
+        }
+    }
+
     /// True from startup until the access tables arrive. Deny rules are unknown until then, so records that are routed
     /// on a user's behalf must wait.
     pub(super) fn awaits_access(&self) -> bool {
