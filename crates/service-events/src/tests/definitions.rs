@@ -147,7 +147,7 @@ fn one_user_cannot_take_all_webhooks_of_a_namespace() {
 }
 
 #[test]
-fn the_deletion_of_a_topic_or_a_namespace_leaves_nothing_even_across_a_crash() {
+fn a_deleted_topic_stops_its_triggers_across_a_crash_and_a_deleted_namespace_leaves_nothing() {
     let mut world = world();
     world.put(trigger("t", "bus", "{}", [to_queue("out")]));
     world.put(trigger("u", "next", "{}", [to_queue("out")]));
@@ -157,8 +157,8 @@ fn the_deletion_of_a_topic_or_a_namespace_leaves_nothing_even_across_a_crash() {
     world.ask(ShardId::META, Command::DeleteTopic { topic: world.topic("bus").id });
     world.crash();
     world.settle();
-    assert!(matches!(world.request(&DescribeTrigger("t".into())), Err(EventsError::NotFound(_))));
-    assert!(!world.has_queue("trigger.t") && !world.has_queue("trigger.t.dead") && world.has_queue("trigger.u"));
+    assert_eq!(world.request(&DescribeTrigger("t".into())).unwrap().status.pause.unwrap().cause, Cause::Topic);
+    assert!(world.has_queue("trigger.t") && world.has_queue("trigger.t.dead") && world.has_queue("trigger.u"));
     world.ctx.principal = Principal::System;
     world.request(&Purge).unwrap();
     world.pass(10_000);

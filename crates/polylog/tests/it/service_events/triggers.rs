@@ -117,7 +117,8 @@ fn the_least_privileged_user_gets_the_committed_events_of_all_protocols_and_redr
     assert_eq!(take_all(&node, "out"), ["6"]);
 
     administer(&node, "DELETE /v1/topics/bus");
-    until(|| node.get("/v1/queues/trigger.t.dead").0 == 404);
+    stat("state", json!("stopped"));
+    assert_eq!(node.get("/v1/queues/trigger.t.dead").0, 200);
 }
 
 #[test]
