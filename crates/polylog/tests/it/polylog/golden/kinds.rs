@@ -27,6 +27,8 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note KeptTrims 0",
     "logged note KeptOffsets 0",
     "checkpointed note KeptOffsets 0",
+    "logged note Sqs 1",
+    "checkpointed note Sqs 1",
     "logged note Clock 0",
     "checkpointed note Clock 0",
     "logged note CopyHistories 0",
@@ -94,7 +96,7 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::MqttSessions => Some(&[1, 2, 3, 4, 5, 6, 7, 8]),
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Schemas | CoordinatorNumber::Lineages => Some(&[0, 1, 2, 3]),
-        CoordinatorNumber::Sqs => Some(&[0]),
+        CoordinatorNumber::Sqs => Some(&[0, 1]),
         CoordinatorNumber::Sites => Some(&[128, 129]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
         CoordinatorNumber::Outbox | CoordinatorNumber::Events => Some(&[0, 1, 2]),
@@ -168,7 +170,7 @@ struct Census {
     frames: Vec<(ShardId, Lsn, Bytes)>,
 }
 
-fn census(site: &Site) -> BTreeSet<String> {
+pub fn census(site: &Site) -> BTreeSet<String> {
     let mut census = Census::default();
     let (data, bucket) = site.contents();
     census.add_files("data", &data);
