@@ -101,8 +101,9 @@ impl Server {
     /// Opens administration after recovery, and finishes interrupted policy changes in the background.
     ///
     /// # Errors
-    /// The plugs do not bring exactly one dialect of queues and one dialect of logs.
+    /// The plugs do not bring exactly one dialect of queues and one dialect of logs, or a store is unknown.
     pub fn attach(&self, node: &Arc<Node>, values: &Values, info: &NodeInfo) -> Result<(), String> {
+        crate::heads::kinds::check_stores(node.heads.coordinators(values).iter().map(|store| store.which()))?;
         let dialects = Dialects::sort(self.plugs.iter().flat_map(|plug| (plug.dialects)(values, info)))?;
         self.pages.node_id.get_or_init(|| info.node_id);
         self.pages.node.get_or_init(|| node.clone());

@@ -25,6 +25,7 @@ mod tests;
 
 pub use head::Amqp;
 pub use map::ORIGIN;
+pub use map::guests::GuestArguments;
 pub use map::policy::{Applied, Policies, Policy, WrittenPolicy};
 pub use settings::Settings;
 

@@ -29,6 +29,11 @@ pub fn check_topic_name(catalog: &Catalog, who: &Ctx, name: &str) -> Result<(), 
     }
 }
 
+/// False for a broker config that no table knows, which may be the password of a plug-in.
+pub fn is_known_broker_config(name: &str) -> bool {
+    !matches!(crate::config::broker::find_changeable(name, false), Ok(None))
+}
+
 /// Returns the command that asks the namespace's shard for the defaults of topic settings.
 pub fn ask_defaults(catalog: &Catalog, who: &Ctx, node_id: i32) -> Command {
     map::configs(catalog, who, &topic_defaults::query(node_id)).1

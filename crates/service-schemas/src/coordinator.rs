@@ -5,7 +5,9 @@
 
 use crate::RegistryError;
 use crate::changes::Change;
-use crate::requests::{ChangeSettings, Delete, FIRST_CHANGE, GetSchema, GetSettings, GetSources, GetSubject};
+use crate::requests::{
+    ChangeSettings, Delete, FIRST_CHANGE, GetSchema, GetSettings, GetSources, GetSubject, NextSettings,
+};
 use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListUses, Purge, Register, Request};
 use crate::shapes::NUMBER_MAX;
 use crate::state::{self, Counters, Key, Space};
@@ -62,6 +64,12 @@ fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
         ListUses::NUMBER => serve(body, |ListUses(key)| space.list_uses(ctx, key)),
         ListReferrers::NUMBER => serve(body, |request: ListReferrers| space.list_referrers(ctx, &request)),
         GetSettings::NUMBER => serve(body, |GetSettings(subject)| space.readable_settings(ctx, subject.as_deref())),
+        NextSettings::NUMBER => serve(body, |NextSettings(from)| {
+            crate::rights::check_namespace(ctx)?;
+            let mut later = space.settings.range(from..);
+            let found = later.find(|(name, _)| name.is_empty() || space.readable_settings(ctx, Some(name)).is_ok());
+            Ok(found.map(|(name, settings)| (name.clone(), settings.clone())))
+        }),
         Register::NUMBER => serve(body, |request: Register| change.register(request)),
         Delete::NUMBER => serve(body, |request: Delete| change.delete(&request)),
         ChangeSettings::NUMBER => serve(body, |request: ChangeSettings| change.change_settings(request)),

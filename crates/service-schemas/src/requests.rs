@@ -5,7 +5,7 @@
 //! Must not know: the state. Every request concerns the namespace of its command, and goes to that
 //! namespace's home shard.
 
-use crate::shapes::{Applied, Config, Definition, Guid, Mode, Reference, Resolved, Schema, Source};
+use crate::shapes::{Applied, Config, Definition, Guid, Mode, Reference, Resolved, Schema, Settings, Source};
 use crate::shapes::{Stamp, Subject, Subjects, Summary, Use, Version};
 use crate::{RegistryError, SCHEMAS};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -53,6 +53,7 @@ requests! {
     6: ListUses => Vec<Use>,
     7: ListReferrers => Vec<u32>,
     8: GetSettings => Applied,
+    9: NextSettings => Option<(String, Settings)>,
     64: Register => Version,
     65: Delete => Vec<u32>,
     66: ChangeSettings => Applied,
@@ -117,6 +118,10 @@ pub struct ListReferrers {
 /// `None` asks about the namespace.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct GetSettings(pub Option<String>);
+
+/// The first own settings from this subject on. The namespace's settings have the empty name. Needs format 5.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct NextSettings(pub String);
 
 /// Adds a version, unless a live version has the same definition. The caller has compiled and compared the schema.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]

@@ -5,6 +5,7 @@
 
 pub mod amqp;
 pub mod kafka;
+pub mod kinds;
 mod ledgers;
 pub mod mqtt;
 pub mod rocketmq;

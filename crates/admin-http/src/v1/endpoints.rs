@@ -5,6 +5,7 @@ use super::call::*;
 use super::records::{AUDIT, STEPS, TRACED};
 use super::schemas::{DELETED, OF_SUBJECT, PERMANENT, VERSIONS};
 use super::table::{Endpoint, Text, endpoints};
+use crate::heads::kinds::section;
 use crate::{VERSION, about, health, metrics};
 use axum::response::IntoResponse;
 use ops::admin::access_checks::{AccessAnswer, AccessCheckRequest};
@@ -17,6 +18,7 @@ use ops::admin::connections::{Connection, Consumer};
 use ops::admin::consoles::{ClusterLinks, ConsoleLogin, NewConsoleLogin};
 use ops::admin::dead_letters::LetterQuery;
 use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSources, NewJob, StartedJob};
+use ops::admin::definitions::{AppliedDefinitions, ApplyDefinitions, ExportedDefinitions};
 use ops::admin::encryption::Encryption;
 use ops::admin::events::Kind;
 use ops::admin::events::shapes::{
@@ -609,6 +611,14 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Sets or removes limits of one subject.
     change_quota: POST "/v1/quotas", Administer, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;
+
+    /// Exports the whole configuration without secrets. The export of one namespace has no users and no rights.
+    export_configuration: GET "/v1/definitions/export", Administer, [ANY_NAMESPACE] -> ExportedDefinitions =
+        call.admin()?.export_definitions(section, call.any_namespace()).await;
+    /// Compares an export with the broker, and carries the difference out. Check the `error` of each change.
+    apply_definitions: POST "/v1/definitions/apply", Administer, [ANY_NAMESPACE] (request: ApplyDefinitions)
+        -> AppliedDefinitions = call.admin()?.apply_definitions(section, call.any_namespace(), &request).await,
+        loss = call.admin()?.definitions_loss(section, call.any_namespace(), call.body()?).await;
 
     /// Lists the settings of one node, each with its source and its central value.
     settings: GET "/v1/settings", Administer, [NODE] -> NodeSettings =

@@ -206,24 +206,25 @@ fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace>
 
 fn definitions(view: &View) -> Markup {
     let sentence = (
-        "The export has users with their password hashes, namespaces, rules, policies, exchanges, queues and bindings.",
-        "导出内容包括用户及其密码哈希、命名空间、规则、策略、交换机、队列和绑定。",
+        "The export has the whole configuration without any secret, as a file that you can keep in git.",
+        "导出内容是不含任何密钥的完整配置，可以保存在 git 中。",
     );
     let offer = html! {
         form action="/console/definitions" {
             button.button { (parts::icon(lu::LuDownload)) (view.t(("Download the definitions", "下载定义"))) }
         }
         (parts::command(view.look, "polylog definitions export > definitions.json"))
+        (parts::command(view.look, "polylog definitions apply definitions.json"))
     };
     let title = ("Copy this broker's setup, or move in from RabbitMQ", "复制本服务器的配置，或从 RabbitMQ 迁入");
     html! { section.card { (parts::nothing(view, lu::LuFileText, title, sentence, offer)) } }
 }
 
 pub async fn download_definitions(view: &View<'_>) -> Result<Outcome> {
-    let mut ask = view.ask("export_definitions");
+    let mut ask = view.ask("export_configuration");
     // Without a namespace, the export covers the whole broker.
     ask.request.parameters.clear();
-    let bytes = format!("{:#}\n", ask.get::<serde_json::Value>().await?).into_bytes();
+    let bytes = ask.get::<ops::admin::definitions::ExportedDefinitions>().await?.to_text().into_bytes();
     Ok(Outcome::Download { name: "definitions.json".to_owned(), bytes })
 }
 

@@ -77,6 +77,12 @@ impl Registry {
         Ok(self.pairs.get(&key(Kind::Terms, by, group).bytes(&topic)).unwrap_or_else(usual))
     }
 
+    pub(super) fn all_terms(&self, by: Caller<'_>, group: &str) -> Result<Vec<(&[u8], TopicTerms)>, Error> {
+        by.needs_group(group, Action::Describe)?;
+        let stored = self.pairs.under(key(Kind::Terms, by, group));
+        Ok(stored.filter_map(|(key, value)| Some((pairs::split(key)?.1, verbs::open(value)?.0))).collect())
+    }
+
     pub(super) fn put_terms(
         &mut self,
         by: Caller<'_>,

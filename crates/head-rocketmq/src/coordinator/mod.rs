@@ -117,6 +117,7 @@ impl Registry {
         match verb {
             Verb::Group { group } => now(self.group(by, &group)),
             Verb::Groups => now(Ok(self.groups(by))),
+            Verb::AllTerms { group } => now(self.all_terms(by, &group)),
             Verb::AutoCreateGroup { group } => now(self.auto_create_group(by, &group)),
             Verb::PutGroup { group, settings } => now(self.put_group(by, &group, &settings)),
             Verb::DeleteGroup { group, with_offsets } => now(self.delete_group(by, &group, with_offsets)),
@@ -171,6 +172,7 @@ impl Registry {
             Verb::Traffic => now(self.traffic(by)),
             Verb::Reading { group, topic_id } => now(self.reading(by, group, topic_id)),
             Verb::Tuned(tunable) => now(Ok(self.tuned(by.ctx.namespace, tunable))),
+            Verb::Tunings => now(Ok(self.tunings(by.ctx.namespace))),
             Verb::Tune(changes) => now(self.tune(by, &changes)),
             Verb::Values { table } => now(self.values(by, &table)),
             Verb::PutValue { table, key, value } => now(self.put_value(by, &table, &key, value)),

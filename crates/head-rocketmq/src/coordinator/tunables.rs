@@ -25,6 +25,11 @@ impl Registry {
         })
     }
 
+    pub(super) fn tunings(&self, namespace: NamespaceId) -> Vec<(Tunable, u64)> {
+        let stored = |tunable: Tunable| self.pairs.get(&Key::new(Kind::Tunable, namespace).text(tunable.name()));
+        Tunable::ALL.into_iter().filter_map(|tunable| Some((tunable, stored(tunable)?))).collect()
+    }
+
     pub(super) fn tune(&mut self, by: Caller<'_>, changes: &[(Tunable, u64)]) -> Result<(), Error> {
         allowed(by.ctx.may(Resource::Namespace, Action::AlterSettings))?;
         let key = |tunable: &Tunable| Key::new(Kind::Tunable, by.ctx.namespace).text(tunable.name());

@@ -46,6 +46,10 @@ pub enum Verb {
         group: String,
         topic_id: [u8; 16],
     },
+    /// The group's [`TopicTerms`], as a list of pairs that begin with a topic's id. Needs format 5.
+    AllTerms {
+        group: String,
+    },
     PutTerms {
         group: String,
         topic_id: [u8; 16],
@@ -146,6 +150,8 @@ pub enum Verb {
 
     /// `u64`.
     Tuned(Tunable),
+    /// The pairs that [`Verb::Tune`] has stored. Needs format 5.
+    Tunings,
     Tune(Vec<(Tunable, u64)>),
     /// A map from keys to values: one table of the name server's key-value store.
     Values {

@@ -3,7 +3,7 @@
 //!
 //! Each command gets exactly one reply (`reply.rs`) unless its documentation says otherwise.
 
-pub use crate::api::topic_settings::{ACK_SETTING, Ack, Compaction, TopicSettings};
+pub use crate::api::topic_settings::{ACK_SETTING, Ack, Compaction, SOURCE_PREFIX, TopicSettings};
 
 use crate::api::find::Find;
 use crate::api::lease::{Acquire, Manage, Resolve};

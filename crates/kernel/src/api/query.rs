@@ -80,6 +80,20 @@ pub struct QueueReport {
     pub traffic: Option<Box<Window>>,
 }
 
+impl QueueReport {
+    /// The authors travel in `index`, which leaves the encoding of a report as release 0.2.0 knows it.
+    pub(crate) fn push_binding(&mut self, binding: BindingStats, author: Option<&str>) {
+        self.bindings.push(binding);
+        self.index.push(author.unwrap_or_default(), 0);
+    }
+
+    /// Each binding with the user who has made it. A node of release 0.2.0 names no users.
+    pub fn authored_bindings(&self) -> impl Iterator<Item = (&BindingStats, Option<&str>)> {
+        let authors = self.index.iter().map(|(name, _)| Some(name).filter(|name| !name.is_empty()));
+        self.bindings.iter().zip(authors.chain(std::iter::repeat(None)))
+    }
+}
+
 /// The part of a namespace's quotas that is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Usage {

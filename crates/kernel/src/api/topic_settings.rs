@@ -13,7 +13,7 @@ pub const MIRROR_SETTING: &str = "polylog.mirror";
 pub const ACK_SETTING: &str = "polylog.ack";
 
 /// A stored setting with this prefix names one of [`TopicSettings::sources`].
-const SOURCE_PREFIX: &str = "polylog.source.";
+pub const SOURCE_PREFIX: &str = "polylog.source.";
 /// A topic stores [`ANY_SOURCE`] in place of further sources. The longest names take half of a topic's 64 KiB.
 const SOURCES_MAX: usize = 120;
 /// Stands for every topic, so that any limit on reading closes the copy.

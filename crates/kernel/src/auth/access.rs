@@ -209,7 +209,7 @@ impl Access {
     }
 
     /// A principal with every right on topics, except for the denials that name the user. `None` without such denials.
-    pub(crate) fn under_denials(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<Principal> {
+    pub fn under_denials(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<Principal> {
         let denials = self.denials.get(&(namespace, name.clone()))?;
         Some(self.under_rules(namespace, name, vec![denials.clone()], Client::default()))
     }

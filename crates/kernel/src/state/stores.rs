@@ -93,3 +93,8 @@ pub(crate) fn kernel_stores(registry: Registry, outbox: Outbox) -> Vec<HostedSto
         HostedStore::of_table(AccountUsage::default()),
     ]
 }
+
+/// The numbers of the stores that every shard has.
+pub fn kernel_store_numbers() -> impl Iterator<Item = u8> {
+    kernel_stores(Registry::new(1), Outbox::default()).into_iter().map(|hosted| hosted.store().which())
+}

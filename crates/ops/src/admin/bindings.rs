@@ -49,6 +49,9 @@ pub struct Binding {
     pub key: String,
     /// The arguments, such as the headers that messages must match.
     pub arguments: Fields,
+    /// The user who has made the binding; null for the operator and for anonymous clients.
+    #[serde(default)]
+    pub user: Option<String>,
 }
 
 /// Creates a binding, unless the same binding exists.
@@ -138,7 +141,7 @@ impl Admin {
         let scopes = self.enter_each(namespace)?;
         let mut selector = Selector::new(query)?;
         for scope in &scopes {
-            let offer = |binding: BindingStats| {
+            let offer = |binding: BindingStats, user: Option<&str>| {
                 if !is_wanted(&binding) {
                     return;
                 }
@@ -146,7 +149,7 @@ impl Admin {
                 let detail = [destination(&binding).1, &key, &id(&binding)].join("\0");
                 selector.offer(
                     Key { detail: &detail, ..Key::within(&scope.name, &binding.source.clone()) },
-                    (scope, binding),
+                    (scope, binding, user.map(str::to_owned)),
                 );
             };
             declare_built_ins(scope).await?;
@@ -156,7 +159,7 @@ impl Admin {
                 result => result?,
             }
         }
-        Ok(selector.finish().map(|(scope, binding)| row(scope, &binding)))
+        Ok(selector.finish().map(|(scope, binding, user)| row(scope, &binding, user)))
     }
 
     pub async fn bind(&self, namespace: &str, source: &str, new: &NewBinding) -> Result<Binding> {
@@ -173,7 +176,7 @@ impl Admin {
                 .unwrap_or_default(),
         };
         self.apply(namespace, QueueChange::Bind(&binding)).await?;
-        Ok(row(&scope, &binding))
+        Ok(row(&scope, &binding, scope.ctx.user().map(ToString::to_string)))
     }
 
     /// Routes a message as a publish would, through further and alternate exchanges, but stores nothing.
@@ -195,7 +198,7 @@ impl Admin {
     /// Removes a binding by its id, because JSON cannot reproduce the exact types of the stored arguments.
     pub async fn unbind(&self, namespace: &str, ends: Ends<'_>, binding_id: &str) -> Result<()> {
         let mut found = None;
-        let find = |binding| {
+        let find = |binding, _: Option<&str>| {
             if id(&binding) == binding_id {
                 found = Some(binding);
             }
@@ -206,15 +209,17 @@ impl Admin {
     }
 }
 
-async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(BindingStats)) -> Result<()> {
+async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(BindingStats, Option<&str>)) -> Result<()> {
     if let Some((kind, name)) = ends.destination {
-        let mut bindings =
-            scope.describe_queues(QueueQuery::BindingsTo { destination: kind.named(name) }).await?.bindings;
+        let mut report = scope.describe_queues(QueueQuery::BindingsTo { destination: kind.named(name) }).await?;
         let queue = Resource::Queue { namespace: scope.ctx.namespace, name };
         let verdict = auth::decide(&scope.ctx.principal, scope.ctx.namespace, queue, Action::Describe);
-        bindings.extend((kind == DestinationKind::Queue && verdict == AuthDecision::Allow).then(|| implicit(name)));
-        bindings.retain(|binding| ends.source.is_none_or(|source| source == &*binding.source));
-        bindings.into_iter().for_each(visit);
+        report
+            .bindings
+            .extend((kind == DestinationKind::Queue && verdict == AuthDecision::Allow).then(|| implicit(name)));
+        let wanted =
+            report.authored_bindings().filter(|(it, _)| ends.source.is_none_or(|source| source == &*it.source));
+        wanted.for_each(|(binding, user)| visit(binding.clone(), user));
         return Ok(());
     }
     each_from(scope, ends.source.unwrap_or_default(), &mut visit).await?;
@@ -229,15 +234,15 @@ async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(Bindi
     Ok(())
 }
 
-async fn each_from(scope: &Scope, source: &str, visit: &mut impl FnMut(BindingStats)) -> Result<()> {
+async fn each_from(scope: &Scope, source: &str, visit: &mut impl FnMut(BindingStats, Option<&str>)) -> Result<()> {
     if source.is_empty() {
-        queues::streams(scope).iter().for_each(|stream| visit(implicit(&stream.name)));
-        return scope.index_queues(None, |name, _| visit(implicit(name))).await;
+        queues::streams(scope).iter().for_each(|stream| visit(implicit(&stream.name), None));
+        return scope.index_queues(None, |name, _| visit(implicit(name), None)).await;
     }
     let mut behind = None;
     loop {
         let page = scope.describe_queues(QueueQuery::Bindings { topic: source.into(), behind }).await?;
-        page.bindings.into_iter().for_each(&mut *visit);
+        page.authored_bindings().for_each(|(binding, user)| visit(binding.clone(), user));
         behind = page.bindings_behind;
         if behind.is_none() {
             return Ok(());
@@ -271,7 +276,7 @@ fn id(binding: &BindingStats) -> String {
     base64::write_id(&hash.finalize()[..16])
 }
 
-fn row(scope: &Scope, binding: &BindingStats) -> Binding {
+fn row(scope: &Scope, binding: &BindingStats, user: Option<String>) -> Binding {
     let (destination_type, name) = destination(binding);
     Binding {
         namespace: scope.name.to_string(),
@@ -281,5 +286,6 @@ fn row(scope: &Scope, binding: &BindingStats) -> Binding {
         destination_type,
         key: Payload::whole(&binding.key).data,
         arguments: scope.dialect().decode_arguments(&binding.arguments),
+        user,
     }
 }

@@ -27,6 +27,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// The field of a row in RabbitMQ's definitions that names the object's owner. RabbitMQ ignores the field.
+pub const OWNER_FIELD: &str = "polylog_owner";
+/// SQS keeps a queue's attributes and tags in the arguments with this prefix, and in [`RETENTION_ARGUMENT`].
+pub const SQS_PREFIX: &str = "sqs.";
+pub const RETENTION_ARGUMENT: &str = "x-retention-ms";
+/// These attributes are the broker's own record, in seconds since 1970.
+pub const SQS_TIMES: [&str; 2] = ["sqs.CreatedTimestamp", "sqs.LastModifiedTimestamp"];
+
 /// A change of the queues, exchanges or bindings of one namespace.
 pub enum QueueChange<'a> {
     DeclareQueue { name: &'a str, queue: &'a NewQueue },
@@ -63,6 +71,9 @@ pub trait QueueDialect: Send + Sync {
 
     /// Validates the change and sends its commands through `scope`.
     fn apply<'a>(&'a self, scope: &'a Scope, change: QueueChange<'a>) -> Pending<'a, Result<()>>;
+
+    /// The queue's settings with the attributes of SQS among `arguments`. `None` if nothing would change.
+    fn with_sqs_attributes(&self, scope: &Scope, queue: &Queue, arguments: &Fields) -> Option<QueueSettings>;
 
     fn describe_queue(&self, queue: &Queue) -> Declaration;
 
@@ -177,6 +188,9 @@ pub type Commits = Vec<Committed>;
 /// Validates topic settings. A new group belongs to this dialect unless the request names another protocol.
 pub trait LogDialect: GroupDialect {
     fn default_partition_count(&self) -> u32;
+
+    /// Deletes the dynamic configs of the scope's namespace.
+    fn delete_configs<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<()>>;
 
     /// Refuses a name that the clients of topics could not use.
     fn check_topic_name(&self, scope: &Scope, name: &str) -> Result<()>;

@@ -35,6 +35,9 @@ pub struct Exchange {
     pub auto_delete: bool,
     /// The exchange accepts messages from other exchanges only.
     pub internal: bool,
+    /// The user who has declared the exchange; null for the operator and for anonymous clients.
+    #[serde(default)]
+    pub user: Option<String>,
     /// The arguments of the declaration.
     pub arguments: Fields,
     /// The name of the policy that applies.
@@ -106,6 +109,19 @@ impl Admin {
         Ok(Saved { created })
     }
 
+    /// Declares an exchange from definitions. An alternate exchange is a route of its owner, as a binding is.
+    pub async fn declare_exchange_for(
+        &self,
+        owner: Option<&str>,
+        namespace: &str,
+        name: &str,
+        exchange: &NewExchange,
+    ) -> Result<Saved> {
+        let routes = exchange.arguments.as_ref().is_some_and(|all| all.contains_key("alternate-exchange"));
+        let admin = if routes { self.routing_for(owner)? } else { self.creating_for(owner)? };
+        admin.declare_exchange(namespace, name, exchange).await
+    }
+
     pub async fn delete_exchange(&self, namespace: &str, name: &str, if_unused: bool) -> Result<()> {
         self.exchange(namespace, name).await?;
         self.apply(namespace, QueueChange::DeleteExchange { name, if_unused }).await
@@ -164,6 +180,7 @@ fn row(scope: &Scope, exchange: &queue::Exchange) -> Exchange {
         durable: exchange.settings.life == Lifetime::Durable,
         auto_delete: exchange.settings.auto_delete,
         internal: exchange.settings.internal,
+        user: exchange.owner.as_deref().map(str::to_owned),
         arguments: declaration.arguments,
         policy: declaration.policies.regular.filter(|_| !exchange.name.is_empty()),
         received: 0,

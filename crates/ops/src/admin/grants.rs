@@ -80,12 +80,12 @@ impl Admin {
     pub fn sql_user(&self, namespace: &str, named: Option<&str>) -> Result<Arc<str>> {
         let caller = self.require(Right::Connect)?;
         match (named, self.is_operator()) {
-            (Some(user), true) => return Ok(user.into()),
-            (Some(user), false) if *user != **caller => {
+            (Some(user), _) if self.skips_permissions => return Ok(user.into()),
+            (Some(user), _) if *user != **caller => {
                 return Err(AdminError::forbidden("only the token in the data directory may name another user"));
             }
             (_, false) => return Ok(caller.clone()),
-            (None, true) => {}
+            (_, true) => {}
         }
         let access = &self.host.catalog().access;
         let id = access.namespace(namespace).ok_or_else(|| AdminError::not_found("namespace", namespace))?.id;

@@ -41,7 +41,7 @@ impl Loss {
         Loss { deleted, ..Loss::default() }
     }
 
-    fn deleting_up_to(deleted: u64) -> Loss {
+    pub(super) fn deleting_up_to(deleted: u64) -> Loss {
         Loss { deleted, skipped: 0, upper_bound: deleted > 0 }
     }
 
@@ -80,7 +80,8 @@ impl Admin {
     pub async fn topic_change_loss(&self, namespace: &str, name: &str, change: TopicChange) -> Result<Loss> {
         let scope = self.enter(namespace)?;
         let topic = topics::find(&scope, name)?;
-        of_retention(&scope, &topic, &topics::changed_settings(&scope, &topic, &change).await?).await
+        let settings = topics::changed_settings(&scope, &topic, &change).await?;
+        Ok(of_retention(&scope, &topic, &settings).await?.unwrap_or_default())
     }
 
     pub async fn trim_loss(&self, namespace: &str, name: &str, trim: Trim) -> Result<Loss> {
@@ -181,27 +182,44 @@ impl Admin {
         name: &str,
         new: Option<NewPolicy>,
     ) -> Result<Loss> {
+        Ok(self.policy_shortening(namespace, kind, name, new).await?.unwrap_or_default())
+    }
+
+    /// Like [`Admin::policy_loss`]. `None` if no existing object gets a lower limit.
+    pub(super) async fn policy_shortening(
+        &self,
+        namespace: &str,
+        kind: PolicyKind,
+        name: &str,
+        new: Option<NewPolicy>,
+    ) -> Result<Option<Loss>> {
         let dialect = self.dialect_with_policy(namespace, kind, name, new)?;
         // A policy also changes the objects that its author cannot see.
         let scope = Scope::system(&self.host, namespace)?;
-        let mut loss = Loss::default();
+        let mut loss: Option<Loss> = None;
         let mut queues = scope.queues();
         while let Some(page) = queues.next().await? {
             for stats in page {
-                loss += dialect.renewed_queue(&stats.queue).map(|after| of_limits(&stats, &after)).unwrap_or_default();
+                if let Some(after) =
+                    dialect.renewed_queue(&stats.queue).filter(|it| shortens(&stats.queue.settings, it))
+                {
+                    *loss.get_or_insert_default() += of_limits(&stats, &after);
+                }
             }
         }
         let topics: Vec<_> = scope.catalog().topics(&scope.ctx).cloned().collect();
         for topic in topics {
-            if let Some(after) = dialect.renewed_stream(&topic) {
-                loss += of_retention(&scope, &topic, &after).await?;
+            if let Some(after) = dialect.renewed_stream(&topic)
+                && let Some(more) = of_retention(&scope, &topic, &after).await?
+            {
+                *loss.get_or_insert_default() += more;
             }
         }
         Ok(loss)
     }
 }
 
-async fn of_topics(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Loss> {
+pub(super) async fn of_topics(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Loss> {
     Ok(Loss::deleting(topics::summaries(scope, topics).await?.iter().map(|topic| topic.records).sum()))
 }
 
@@ -215,15 +233,15 @@ fn lowered(before: Option<u64>, after: Option<u64>) -> Option<u64> {
 }
 
 /// The records that a topic loses under new settings, at once or within a minute. Without that minute, a retention
-/// of 7 ms in place of 7 days would seem harmless for the newest records.
-async fn of_retention(scope: &Scope, topic: &Topic, after: &TopicSettings) -> Result<Loss> {
+/// of 7 ms in place of 7 days would seem harmless for the newest records. `None` if nothing is shortened.
+pub(super) async fn of_retention(scope: &Scope, topic: &Topic, after: &TopicSettings) -> Result<Option<Loss>> {
     const SOON_MS: u64 = 60_000;
     let age_ms_max = lowered(topic.settings.retention_ms, after.retention_ms);
     let bytes_max = lowered(topic.settings.retention_bytes, after.retention_bytes);
     let begins_compaction = topic.settings.compaction.is_none() && after.compaction.is_some();
     let mut loss = Loss::default();
     if age_ms_max.is_none() && bytes_max.is_none() && !begins_compaction {
-        return Ok(loss);
+        return Ok(None);
     }
     for (index, stats) in topics::describe(scope, &topic.partitions).await?.into_iter().enumerate() {
         let stats = stats.ok_or_else(|| AdminError::unavailable("a partition is being created or deleted"))?;
@@ -236,7 +254,16 @@ async fn of_retention(scope: &Scope, topic: &Topic, after: &TopicSettings) -> Re
             loss += Loss::deleting(gaps.count_in(stats.start.0..kept_from.unwrap_or(stats.high.0)));
         }
     }
-    Ok(loss)
+    Ok(Some(loss))
+}
+
+/// True if a queue gives messages up sooner than before. A length limit that refuses publishes gives none up.
+fn shortens(before: &QueueSettings, after: &QueueSettings) -> bool {
+    let limits = |QueueSettings { ledger, unused_ms_max, .. }: &QueueSettings| {
+        let dropping = |max: Option<u64>| max.filter(|_| ledger.overflow == Overflow::DropHead);
+        [*unused_ms_max, ledger.ttl_ms, dropping(ledger.records_max), dropping(ledger.bytes_max)]
+    };
+    limits(before).into_iter().zip(limits(after)).any(|(before, after)| lowered(before, after).is_some())
 }
 
 /// The messages that leave a queue under new limits. Only a read of every message could tell their ages and sizes.

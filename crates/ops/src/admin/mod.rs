@@ -27,6 +27,7 @@ pub mod cluster;
 pub mod connections;
 pub mod consoles;
 pub mod dead_letters;
+pub mod definitions;
 pub mod dialect;
 pub mod encryption;
 mod error;
@@ -40,6 +41,7 @@ pub mod host;
 pub mod inspect;
 pub mod kept;
 pub mod keys;
+pub mod kinds;
 pub mod labels;
 mod lag_cause;
 pub mod limits;
@@ -104,6 +106,8 @@ pub struct Admin {
     skips_permissions: bool,
     /// Only [`Admin::observing`] sets this field.
     observes: Option<Observed>,
+    /// Only [`Admin::creating_for`] and [`Admin::routing_for`] set this field.
+    owner: Option<rights::Owner>,
     /// Rules with a source compare this address.
     address: IpAddr,
     /// Pays for an answer that nobody may refuse once the answer is built.
@@ -114,7 +118,7 @@ impl Admin {
     /// Acts as `user`, whose credentials the HTTP layer has verified.
     pub fn new(host: Arc<dyn Host>, user: Arc<str>, address: IpAddr) -> Admin {
         let proof = Proof::Login;
-        Admin { host, user, proof, skips_permissions: false, observes: None, address, answer_memory: None }
+        Admin { host, user, proof, skips_permissions: false, observes: None, owner: None, address, answer_memory: None }
     }
 
     /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.

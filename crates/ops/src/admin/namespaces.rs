@@ -6,6 +6,7 @@
 
 use super::cluster::ShardWord;
 use super::error::optional;
+use super::kinds::Kind;
 use super::limits::{Limited, Limits};
 use super::listing::{Key, Row, Selector};
 use super::permissions::NewPermission;
@@ -110,6 +111,18 @@ impl Admin {
     /// Creates or changes a namespace. The creator gets every permission in a new namespace.
     pub async fn save_namespace(&self, name: &str, change: &NamespaceChange) -> Result<Saved> {
         let user = self.require(Right::Administer)?;
+        let saved = self.store_namespace(name, change).await?;
+        // The operator has no account. On a developer's machine, `guest` stands in.
+        let user = if self.is_operator() { GUEST } else { user };
+        if saved.created && self.account(user).is_ok_and(|account| is_administrator(&account)) {
+            let everything = NewPermission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
+            self.set_permission(name, user, &everything).await?;
+        }
+        Ok(saved)
+    }
+
+    /// Like [`Admin::save_namespace`], but grants nothing.
+    pub(super) async fn store_namespace(&self, name: &str, change: &NamespaceChange) -> Result<Saved> {
         if let Some(unknown) = change.default_queue_type.as_deref().filter(|name| !QUEUE_TYPES.contains(name)) {
             return Err(AdminError::invalid(format!("the queue type {unknown:?} is not classic, quorum or stream")));
         }
@@ -133,14 +146,7 @@ impl Admin {
             namespace.get_or_insert_default().settings.extend(given);
             Ok(Saved { created })
         };
-        let saved = registry::update(self, AuthEntryKey::Namespace(name.into()), edit).await?;
-        // The operator has no account. On a developer's machine, `guest` stands in.
-        let user = if self.is_operator() { GUEST } else { user };
-        if saved.created && self.account(user).is_ok_and(|account| is_administrator(&account)) {
-            let everything = NewPermission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
-            self.set_permission(name, user, &everything).await?;
-        }
-        Ok(saved)
+        registry::update(self, AuthEntryKey::Namespace(name.into()), edit).await
     }
 
     /// Deletes a namespace with all its contents and closes its connections.
@@ -167,13 +173,37 @@ impl Admin {
         // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.
         registry::remove_grants(self, scope.ctx.namespace).await?;
         self.ask_all(&close).await?;
-        delete_contents(&scope).await?;
-        super::transactions::purge(&scope).await?;
-        super::dead_letters::purge(&scope).await?;
-        delete_all(&scope, self.host.purges()).await?;
-        self.forget_limits(Limited::Namespace(name)).await?;
+        for kind in Kind::ALL.iter().rev() {
+            self.delete_kind(&scope, *kind).await?;
+        }
         let edit = |namespace: &mut Option<entries::Namespace>| Ok(namespace.take());
         registry::update(self, AuthEntryKey::Namespace(name.into()), edit).await.map(drop)
+    }
+
+    /// Deletes a namespace's objects of one kind.
+    async fn delete_kind(&self, scope: &Scope, kind: Kind) -> Result<()> {
+        use Kind::*;
+        match kind {
+            Queue => delete_queues(scope).await,
+            Exchange => delete_exchanges(scope).await,
+            Topic => delete_topics(scope).await,
+            TransactionalId => super::transactions::purge(scope).await,
+            Job => super::dead_letters::purge(scope).await,
+            DynamicConfig => self.host.log_dialect().delete_configs(scope).await,
+            Quota => self.forget_limits(Limited::Namespace(&scope.name)).await,
+            // Each head and service forgets the namespace with one command, which covers the kinds of the next arm.
+            Namespace => delete_all(scope, self.host.purges()).await,
+            Subject | SchemaConfig | Trigger | Webhook | SqlObject | Table | Link | Session | RetainedMessage
+            | BrokerSetting | SubscriptionGroup | NameServerValue => Ok(()),
+            // These end with their topics and exchanges.
+            Binding | Recording | CommandTopic | GroupOffset => Ok(()),
+            // The grants have gone first, and the policies are a part of the namespace's row.
+            Rule | KeyPermission | Permission | Policy => Ok(()),
+            // Nobody can reach these any longer, and their stores let them expire.
+            KeptTopic | DeduplicationId => Ok(()),
+            // These belong to the broker.
+            Setting | User | AccessKey | AlertRule | AlertChannel | AlertSilence => Ok(()),
+        }
     }
 
     /// A monitoring user sees a namespace's own row without a permission in that namespace.
@@ -182,13 +212,17 @@ impl Admin {
     }
 }
 
-async fn delete_contents(scope: &Scope) -> Result<()> {
+async fn delete_queues(scope: &Scope) -> Result<()> {
     let mut queues = scope.queues();
     while let Some(page) = queues.next().await? {
         let names = page.into_iter().map(|stats| stats.queue.name.clone());
         let commands = names.map(|name| Command::DeleteQueue { name, if_unused: false, if_empty: false }).collect();
         delete_all(scope, commands).await?;
     }
+    Ok(())
+}
+
+async fn delete_exchanges(scope: &Scope) -> Result<()> {
     let mut exchanges = scope.exchanges();
     while let Some(page) = exchanges.next().await? {
         let commands = page
@@ -197,7 +231,10 @@ async fn delete_contents(scope: &Scope) -> Result<()> {
             .collect();
         delete_all(scope, commands).await?;
     }
-    // Deleting a topic also deletes the offsets that groups committed for the topic.
+    Ok(())
+}
+
+async fn delete_topics(scope: &Scope) -> Result<()> {
     let commands = scope.catalog().topics(&scope.ctx).map(|topic| Command::DeleteTopic { topic: topic.id }).collect();
     delete_all(scope, commands).await
 }

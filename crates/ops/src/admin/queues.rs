@@ -11,11 +11,11 @@ use super::scope::report;
 use super::topics::{TopicSummary, by_reason, summaries};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope, scope};
 use crate::history::Kind;
-use kernel::Command;
 use kernel::api::query::{Flow, QueueQuery, QueueStats};
-use kernel::api::queue::Lifetime;
+use kernel::api::queue::{Alter, Lifetime};
 use kernel::catalog::Topic;
 use kernel::ledger::queue::Depth;
+use kernel::{Command, Reply};
 use model::NamespaceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,9 @@ pub struct Queue {
     pub auto_delete: bool,
     /// The id of the connection that owns an exclusive queue.
     pub owner: Option<u64>,
+    /// The user who has declared the queue; null for the operator and for anonymous clients.
+    #[serde(default)]
+    pub user: Option<String>,
     /// The arguments of the declaration.
     pub arguments: Fields,
     /// The policies that apply.
@@ -227,6 +230,24 @@ impl Admin {
         Ok(Saved { created })
     }
 
+    /// Gives a queue the attributes of SQS among these arguments. A declaration cannot bring the author of a redrive
+    /// policy, without whom the policy would act with the rights of the queue's owner.
+    pub async fn set_sqs_attributes(&self, namespace: &str, name: &str, wanted: &NewQueue) -> Result<()> {
+        let scope = self.unrestricted()?.enter_audited(namespace)?;
+        let Some(QueueStats { queue, .. }) = stats(&scope, name).await? else { return Ok(()) };
+        let arguments = wanted.arguments.clone().unwrap_or_default();
+        let Some(settings) = scope.dialect().with_sqs_attributes(&scope, &queue, &arguments) else { return Ok(()) };
+        let alter = Alter { name: queue.name.clone(), seen: queue.settings.clone(), settings: Arc::new(settings) };
+        let Reply::Done(count) = scope.ask(Command::AlterQueue(alter)).await? else {
+            return Err(AdminError::wrong_reply());
+        };
+        if count? == 0 {
+            return Err(AdminError::conflict("another request changed the queue at the same time"));
+        }
+        scope.ctx.audit(format_args!("queue {name}"), "attributes changed");
+        Ok(())
+    }
+
     pub async fn delete_queue(&self, namespace: &str, name: &str, if_unused: bool, if_empty: bool) -> Result<()> {
         self.queue(namespace, name).await?;
         self.apply(namespace, QueueChange::DeleteQueue { name, if_unused, if_empty }).await
@@ -303,6 +324,7 @@ fn row(scope: &Scope, stats: &QueueStats) -> Queue {
         durable: queue.settings.life == Lifetime::Durable,
         auto_delete: queue.settings.auto_delete,
         owner: if let Lifetime::Connection(connection) = queue.settings.life { Some(connection.0) } else { None },
+        user: queue.owner.as_deref().map(str::to_owned),
         arguments: declaration.arguments,
         policies: declaration.policies,
         order_by_key: queue.settings.ledger.order_by_key,
@@ -337,6 +359,7 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderC
         durable: true,
         auto_delete: false,
         owner: None,
+        user: stream.owner.as_deref().map(str::to_owned),
         arguments: declaration.arguments,
         policies: declaration.policies,
         order_by_key: false,

@@ -19,6 +19,8 @@ pub const OPERATOR: &str = "<operator>";
 /// The log's name for the node's own SQL worker.
 const WORKER: &str = "<worker>";
 const PROTOCOL: &str = "http";
+/// Marks the log lines that name an owner, although an administrator has acted.
+const OWNER_PROTOCOL: &str = "definitions";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
@@ -43,6 +45,13 @@ pub(super) enum Proof {
     Login,
     Grant(Arc<Claim>),
     OwnWorker,
+}
+
+/// The user for whom an administrator creates objects from definitions.
+#[derive(Clone)]
+pub(super) struct Owner {
+    name: Arc<str>,
+    is_under_denials: bool,
 }
 
 /// The namespaces in which a monitoring user sees every object. An administrator always observes all namespaces.
@@ -101,6 +110,40 @@ impl Admin {
         Ok(Admin { skips_permissions: true, ..self.copy() })
     }
 
+    /// Like [`Admin::unrestricted`], but new objects belong to `owner`, whose rights and quotas then limit them.
+    ///
+    /// The owner needs no right to create the object, and need not exist. An object outlasts both at its first broker.
+    ///
+    /// # Errors
+    /// The caller is not an administrator.
+    pub fn creating_for(&self, owner: Option<&str>) -> Result<Admin> {
+        let owner = owner.map(|name| Owner { name: name.into(), is_under_denials: false });
+        Ok(Admin { owner, ..self.unrestricted()? })
+    }
+
+    /// Like [`Admin::creating_for`], under the denials that name the owner. Such a denial ends the owner's bindings
+    /// once, when the denial is made. An older file must not bring them back.
+    ///
+    /// # Errors
+    /// The caller is not an administrator.
+    pub fn routing_for(&self, owner: Option<&str>) -> Result<Admin> {
+        let owner = owner.map(|name| Owner { name: name.into(), is_under_denials: true });
+        Ok(Admin { owner, ..self.unrestricted()? })
+    }
+
+    /// The kernel takes the owner for the actor, so this line names the administrator.
+    pub fn audit_for_owner(&self, namespace: &str, object: &str, owner: &str) {
+        self.trusted(namespace)
+            .requester()
+            .changed(object, format_args!("saved from definitions for the owner {owner}"));
+    }
+
+    /// Gives a caller who acts as the broker itself a name for the audit log.
+    pub(super) fn named(&self, scope: Scope) -> Scope {
+        let is_nameless = self.skips_permissions && self.owner.is_none();
+        if is_nameless { scope.acting_as(self.trusted(&scope.name).owning_nothing()) } else { scope }
+    }
+
     /// Returns a handle that describes every object that no rule denies, if the caller has [`Right::Monitor`].
     ///
     /// The handle gives no right to read, write or change an object.
@@ -110,11 +153,11 @@ impl Admin {
         Admin { observes: self.has(Right::Monitor).then_some(observed), ..self.copy() }
     }
 
-    fn copy(&self) -> Admin {
+    pub(super) fn copy(&self) -> Admin {
         let host = self.host.clone();
         let user = self.user.clone();
         let proof = self.proof.clone();
-        Admin { host, user, proof, answer_memory: self.answer_memory.clone(), ..*self }
+        Admin { host, user, proof, owner: self.owner.clone(), answer_memory: self.answer_memory.clone(), ..*self }
     }
 
     /// True if the caller has `right`, for an answer that shows less without the right.
@@ -152,7 +195,7 @@ impl Admin {
     pub fn enter_audited(&self, namespace: &str) -> Result<Scope> {
         let scope = self.enter(namespace)?;
         self.check_changeable(&scope)?;
-        Ok(if self.skips_permissions { scope.acting_as(self.trusted(namespace).owning_nothing()) } else { scope })
+        Ok(self.named(scope))
     }
 
     /// Refuses the broker's own namespace, where even the operator only reads.
@@ -192,6 +235,11 @@ impl Admin {
 
     /// Narrows the system's scope to the caller's permissions, if the caller has any.
     fn admitted(&self, scope: Scope) -> Option<Scope> {
+        if let Some(Owner { name, is_under_denials }) = &self.owner {
+            let denied = scope.catalog().access.under_denials(scope.ctx.namespace, name).filter(|_| *is_under_denials);
+            let principal = denied.unwrap_or_else(|| Principal::trusted(name));
+            return Some(scope.acting_as(principal.with_labels(OWNER_PROTOCOL, &scope.name)));
+        }
         if self.skips_permissions {
             return Some(scope);
         }

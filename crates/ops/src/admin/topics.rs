@@ -233,17 +233,8 @@ impl Admin {
         dialect.check_topic_name(&scope, name)?;
         let partition_count = change.partition_count.unwrap_or_else(|| dialect.default_partition_count());
         let settings = settings_after(&scope, None, change.settings.unwrap_or_default(), partition_count).await?;
-        let declare = DeclareTopic {
-            topic: TopicId::from_random(self.host.random_bytes()),
-            name: name.into(),
-            partition_count,
-            settings: TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings },
-            validate_only: false,
-        };
-        match scope.ask(Command::DeclareTopic(declare)).await? {
-            Reply::Declared(declared) => Ok(declared.map(drop)?),
-            _ => Err(AdminError::wrong_reply()),
-        }
+        let settings = TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings };
+        declare(&scope, name, settings, partition_count).await
     }
 
     /// Changes settings and partition count in one step. A concurrent change of the topic is a `Conflict`.
@@ -251,10 +242,7 @@ impl Admin {
         let scope = self.enter_audited(namespace)?;
         let topic = find(&scope, name)?;
         let settings = changed_settings(&scope, &topic, &change).await?;
-        match scope.ask(alter_command(&topic, settings, change.partition_count)).await? {
-            Reply::Altered(altered) => Ok(altered.map(drop)?),
-            _ => Err(AdminError::wrong_reply()),
-        }
+        alter(&scope, &topic, settings, change.partition_count).await
     }
 
     pub async fn delete_topic(&self, namespace: &str, name: &str) -> Result<()> {
@@ -264,6 +252,32 @@ impl Admin {
             _ => Err(AdminError::wrong_reply()),
         }
     }
+}
+
+pub(super) async fn declare(scope: &Scope, name: &str, settings: TopicSettings, partition_count: u32) -> Result<()> {
+    let topic = TopicId::from_random(scope.host.random_bytes());
+    let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
+    match scope.ask(Command::DeclareTopic(declare)).await? {
+        Reply::Declared(declared) => Ok(declared.map(drop)?),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+pub(super) async fn alter(scope: &Scope, topic: &Topic, settings: TopicSettings, count: Option<u32>) -> Result<()> {
+    match scope.ask(alter_command(topic, settings, count)).await? {
+        Reply::Altered(altered) => Ok(altered.map(drop)?),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}
+
+/// Reads the texts with a unit, such as `7d`.
+pub(super) fn with_units(mut changes: SettingChanges) -> SettingChanges {
+    for (name, value) in &mut changes {
+        if let Some(number) = value.as_deref().and_then(|text| units::read(name, text)) {
+            *value = Some(number.to_string());
+        }
+    }
+    changes
 }
 
 pub(super) async fn changed_settings(scope: &Scope, topic: &Topic, change: &TopicChange) -> Result<TopicSettings> {
@@ -279,14 +293,10 @@ pub(super) async fn changed_settings(scope: &Scope, topic: &Topic, change: &Topi
 async fn settings_after(
     scope: &Scope,
     current: Option<&TopicSettings>,
-    mut changes: SettingChanges,
+    changes: SettingChanges,
     partition_count: u32,
 ) -> Result<TopicSettings> {
-    for (name, value) in &mut changes {
-        if let Some(number) = value.as_deref().and_then(|text| units::read(name, text)) {
-            *value = Some(number.to_string());
-        }
-    }
+    let mut changes = with_units(changes);
     let mut own: Vec<(Arc<str>, Arc<str>)> = Vec::new();
     for &name in scope.host.group_dialects().into_iter().flat_map(|dialect| dialect.partition_settings()) {
         // The log dialect removes a setting of any name.

@@ -5,6 +5,7 @@
 //! Must not know: rights, paging, the meaning of an argument.
 
 use bytes::Bytes;
+use contract::arguments::{OwnArguments, QueueArguments};
 use head_amqp::admin::{Message, Operator};
 use head_amqp::errors::Refusal;
 use head_amqp::session::Content;
@@ -20,7 +21,9 @@ use kernel::api::command::TopicSettings;
 use kernel::api::query::BindingStats;
 use kernel::api::queue::{BindTo, Delivery, Exchange, ExchangeSettings, Queue, QueueSettings, Route};
 use kernel::catalog::Topic;
-use ops::admin::dialect::{Declaration, Envelope, QueueChange, QueueDialect};
+use ops::admin::dialect::{
+    Declaration, Envelope, QueueChange, QueueDialect, RETENTION_ARGUMENT, SQS_PREFIX, SQS_TIMES,
+};
 use ops::admin::host::Pending;
 use ops::admin::policies::{AppliedPolicies, Policy, PolicyKind};
 use ops::admin::{AdminError, ErrorKind, Fields, Result, Scope};
@@ -51,6 +54,25 @@ impl QueueDialect for AmqpDialect {
             }
             Ok(())
         })
+    }
+
+    fn with_sqs_attributes(&self, scope: &Scope, queue: &Queue, arguments: &Fields) -> Option<QueueSettings> {
+        let store = head_amqp::GuestArguments::default();
+        let current = store.read(SQS_PREFIX, &queue.settings);
+        let text =
+            |(name, value): (&String, &Value)| Some((name.strip_prefix(SQS_PREFIX)?.into(), value.as_str()?.into()));
+        let retention_ms = arguments.get(RETENTION_ARGUMENT).and_then(Value::as_u64);
+        let mut wanted = OwnArguments { retention_ms, texts: arguments.iter().filter_map(text).collect() };
+        if wanted != OwnArguments::default() {
+            let now_s = (scope.host.now().wall_ms / 1_000).to_string();
+            for name in SQS_TIMES.map(|name| &name[SQS_PREFIX.len()..]) {
+                wanted.texts.insert(name.to_owned(), current.texts.get(name).unwrap_or(&now_s).clone());
+            }
+        }
+        if wanted == current {
+            return None;
+        }
+        store.write(SQS_PREFIX, (&scope.namespace, &queue.name), Some(&queue.settings), &wanted)
     }
 
     fn describe_queue(&self, queue: &Queue) -> Declaration {

@@ -33,6 +33,10 @@ impl LogDialect for KafkaDialect {
         self.default_partition_count
     }
 
+    fn delete_configs<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<()>> {
+        Box::pin(super::definitions::delete_all(scope))
+    }
+
     fn check_topic_name(&self, scope: &Scope, name: &str) -> Result<()> {
         head_kafka::admin::check_topic_name(&scope.catalog(), &scope.ctx, name).map_err(AdminError::invalid)
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Kafka's administration: the dialect of topics and consumer groups, and the metrics of those groups.
 
+pub(super) mod definitions;
 mod dialect;
 mod letters;
 pub(super) mod metrics;

@@ -6,15 +6,18 @@
 
 use head_mqtt::conversion::{self, CONVERTER};
 use head_mqtt::topic;
-use kernel::api::query::{BindingStats, QueueQuery};
+use kernel::api::query::{BindingStats, QueueQuery, QueueReport};
 use kernel::api::queue::{Bind, QueueError};
 use kernel::auth::{Action, Resource};
 use kernel::routing::BindError;
 use kernel::{Command, Reply};
 use model::TopicId;
+use ops::admin::definitions::{Found, Object, Section, Shape};
+use ops::admin::dialect::OWNER_FIELD;
 use ops::admin::listing::{Key, Row, Selector};
 use ops::admin::topics::TopicChange;
 use ops::admin::{Admin, AdminError, ErrorKind, Page, Query, Result, Saved, Scope};
+use ops::pending;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -153,18 +156,77 @@ pub async fn delete_command_topic(admin: &Admin, namespace: &str, name: &str) ->
     audit(admin, namespace, name, "no longer sends commands to MQTT")
 }
 
-/// The definitions hold no topics, so each row has the size of its topic. A key then keeps its partition.
+pub static RECORDINGS_SECTION: Section = Section {
+    shape: Shape {
+        identity: &["topic", "filter"],
+        extra: &["owner"],
+        defaults: || json!({ "key": "client-id" }),
+        ..Shape::NAMED
+    },
+    check: check_row::<NewMqttRecording>,
+    list: pending!(|admin, namespace| rows(&admin.enter(namespace)?, recording_row).await),
+    compare: Section::safe,
+    put: pending!(|it| record(&it.admin.routing_for(it.owner())?, &it.namespace, it.request()?).await.map(|_| None)),
+    loss: Section::no_loss,
+    delete: pending!(|it| {
+        let NewMqttRecording { filter, topic, .. } = it.request()?;
+        remove_recording(&it.admin, &it.namespace, &MqttRecordingName { filter, topic }).await
+    }),
+};
+
+pub static COMMAND_TOPICS_SECTION: Section = Section {
+    shape: Shape { identity: &["topic"], extra: &["topic", "owner"], ..Shape::NAMED },
+    check: check_row::<NewMqttCommandTopic>,
+    list: pending!(|admin, namespace| rows(&admin.enter(namespace)?, command_topic_row).await),
+    compare: Section::safe,
+    put: pending!(|it| {
+        let admin = it.admin.routing_for(it.owner())?;
+        save_command_topic(&admin, &it.namespace, it.text("topic"), it.request()?).await.map(|_| None)
+    }),
+    loss: Section::no_loss,
+    delete: pending!(|it| delete_command_topic(&it.admin, &it.namespace, it.text("topic")).await),
+};
+
+fn check_row<T: serde::de::DeserializeOwned>(object: &Object) -> Result<()> {
+    match object.row.get("partition_count") {
+        Some(_) => Err(AdminError::invalid("partition_count belongs to the row of the topic")),
+        None => Section::parses::<T>(object),
+    }
+}
+
+fn recording_row(binding: &BindingStats) -> Option<Value> {
+    conversion::Recording::of(binding)
+        .map(|it| json!({ "topic": it.topic, "filter": it.filter, "key": it.key.to_string() }))
+}
+
+fn command_topic_row(binding: &BindingStats) -> Option<Value> {
+    conversion::CommandTopic::of(binding).map(|it| json!({ "topic": it.topic, "filter": it.filter }))
+}
+
+async fn rows(scope: &Scope, row_of: fn(&BindingStats) -> Option<Value>) -> Result<Vec<Found>> {
+    let found = |(binding, owner): (&BindingStats, Option<&str>)| {
+        let mut row = row_of(binding)?;
+        row["owner"] = owner.into();
+        Some(Found::declared(row))
+    };
+    Ok(report(scope).await?.authored_bindings().filter_map(found).collect())
+}
+
+/// RabbitMQ's format holds no topics, so each row has the size of its topic. A key then keeps its partition.
 pub async fn export(admin: &Admin, namespace: &str, part: &str) -> Result<Vec<Value>> {
     let scope = admin.enter(namespace)?;
-    let all = &Query::all();
-    let row = |topic: &str, mut row: Value| {
-        row["partition_count"] = json!(scope.catalog().by_name(&scope.ctx, topic).map(|found| found.partitions.len()));
+    let found = rows(&scope, if part == RECORDINGS { recording_row } else { command_topic_row }).await?;
+    let row = |Found { mut row, .. }| {
+        let topic = row["topic"].as_str().and_then(|name| scope.catalog().by_name(&scope.ctx, name).cloned());
+        row["partition_count"] = json!(topic.map(|topic| topic.partitions.len()));
+        row[OWNER_FIELD] = row["owner"].take();
+        if part != RECORDINGS {
+            row["name"] = row["topic"].take();
+        }
+        row.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
         row
     };
-    Ok(match part {
-        RECORDINGS => recordings(admin, namespace, all).await?.map(|one| row(&one.topic, json!(one))).rows,
-        _ => command_topics(admin, namespace, all).await?.map(|one| row(&one.name, json!(one))).rows,
-    })
+    Ok(found.into_iter().map(row).collect())
 }
 
 pub async fn import(admin: &Admin, namespace: &str, part: &str, mut row: Value) -> Result<()> {
@@ -178,8 +240,12 @@ pub async fn import(admin: &Admin, namespace: &str, part: &str, mut row: Value) 
 }
 
 async fn bindings(scope: &Scope) -> Result<Vec<BindingStats>> {
+    Ok(report(scope).await?.bindings)
+}
+
+async fn report(scope: &Scope) -> Result<Box<QueueReport>> {
     match scope.ask(Command::DescribeQueues(QueueQuery::Conversions { converter: CONVERTER })).await? {
-        Reply::QueuesDescribed(report) => Ok(report?.bindings),
+        Reply::QueuesDescribed(report) => Ok(report?),
         _ => Err(AdminError::wrong_reply()),
     }
 }

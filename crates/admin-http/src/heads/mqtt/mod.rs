@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! MQTT's administration below `/v1/mqtt`, in MQTT's own words: client ids, topic names and filters.
 
-mod conversions;
+pub(super) mod conversions;
 mod dialect;
 mod lists;
 mod records;

@@ -3,6 +3,7 @@
 
 pub(super) mod census;
 mod count;
+pub(super) mod definitions;
 mod dialect;
 mod letters;
 mod records;

@@ -50,7 +50,7 @@ impl Runner {
     }
 }
 
-fn translate(error: Error) -> AdminError {
+pub fn translate(error: Error) -> AdminError {
     let text = error.to_string();
     match error {
         Error::NoTopic(name) => AdminError::not_found("topic", &name),

@@ -14,7 +14,7 @@ impl Admin {
     pub(super) fn enter_events(&self, namespace: &str) -> Result<Scope> {
         self.require_own_login()?;
         let scope = self.enter_as_client(namespace)?;
-        Ok(if self.skips_permissions { scope.acting_as(self.trusted(namespace).owning_nothing()) } else { scope })
+        Ok(self.named(scope))
     }
 
     pub(super) fn enter_changing_events(&self, namespace: &str) -> Result<Scope> {
@@ -55,7 +55,7 @@ pub async fn walk_triggers(scope: &Scope, mut visit: impl FnMut(TriggerStatus)) 
 }
 
 /// Like [`walk_triggers`].
-pub(super) async fn walk_webhooks(scope: &Scope, mut visit: impl FnMut(WebhookStatus)) -> Result<()> {
+pub async fn walk_webhooks(scope: &Scope, mut visit: impl FnMut(WebhookStatus)) -> Result<()> {
     let mut next = Some(None);
     while let Some(after) = next {
         let page = ask(scope, ListWebhooks { after }).await?;

@@ -14,7 +14,7 @@
 //! Must not know: how an event travels.
 
 pub(super) mod home_shard;
-mod rows;
+pub(super) mod rows;
 pub mod shapes;
 mod targets;
 mod trials;

@@ -157,7 +157,7 @@ fn trigger(status: TriggerStatus, ranges: Option<&Vec<(Range<u64>, GapList)>>, d
     }
 }
 
-fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>) -> Webhook {
+pub fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>) -> Webhook {
     let WebhookStatus {
         webhook,
         status: current_status,
@@ -205,7 +205,7 @@ fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Depth>)
 }
 
 /// Hides the parts of a URL in which services expect a token.
-fn shown_url(url: &str) -> String {
+pub fn shown_url(url: &str) -> String {
     let (start, query) = url.split_once(['?', '#']).map_or((url, ""), |(start, _)| (start, "?…"));
     let (scheme, rest) = start.split_once("://").unwrap_or(("", start));
     match rest[..rest.find('/').unwrap_or(rest.len())].rfind('@') {

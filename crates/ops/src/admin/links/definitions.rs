@@ -25,7 +25,7 @@ impl Admin {
         if old.as_ref().is_some_and(|old| old.remote.is_none()) {
             return Err(AdminError::conflict("the other site dials this link; change the link there"));
         }
-        let caller = (!self.is_operator()).then(|| self.user.to_string());
+        let caller = (!self.skips_permissions).then(|| self.user.to_string());
         let local_user = match (new.local_user.take(), &old) {
             (Some(user), _) if user.is_empty() => caller,
             (Some(user), _) => Some(user),

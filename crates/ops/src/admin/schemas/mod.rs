@@ -12,7 +12,7 @@
 //! Must not know: HTTP, or how the registry is stored.
 
 mod decoding;
-mod operations;
+pub(super) mod operations;
 mod registering;
 pub mod shapes;
 

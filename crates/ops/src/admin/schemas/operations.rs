@@ -205,7 +205,7 @@ fn picked(version: &str) -> Result<Pick> {
 }
 
 /// Finds a value by its name, in any case.
-fn named<T: Copy, const N: usize>(
+pub fn named<T: Copy, const N: usize>(
     field: &str,
     given: Option<&str>,
     all: [T; N],

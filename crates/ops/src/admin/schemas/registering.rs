@@ -48,7 +48,7 @@ pub struct Registered {
 }
 
 /// A candidate that has compiled.
-pub(super) struct Prepared {
+pub(in crate::admin) struct Prepared {
     pub definition: Definition,
     pub compiled: schemas::Schema,
     /// The candidate has brought no metadata and no rules, so any version with its text matches.
@@ -144,7 +144,7 @@ impl SchemaRegistry {
         self.compare(&subject, &self.prepare(&subject, candidate).await?, only).await
     }
 
-    pub(super) async fn prepare(&self, subject: &Subject, candidate: &Candidate) -> SchemaResult<Prepared> {
+    pub(in crate::admin) async fn prepare(&self, subject: &Subject, candidate: &Candidate) -> SchemaResult<Prepared> {
         let previous = match subject.latest().filter(|_| subject.mode != Mode::Import) {
             Some(latest) => Some(self.ask(GetSchema(SchemaKey::Id(latest.id))).await?.schema.definition),
             None => None,

@@ -170,7 +170,7 @@ impl Admin {
         Ok(self.host.catalog().access.documents.clone())
     }
 
-    fn declared_setting(&self, name: &str) -> Result<&'static Declaration> {
+    pub(super) fn declared_setting(&self, name: &str) -> Result<&'static Declaration> {
         let declarations = self.host.declared_settings();
         declarations.iter().copied().find(|setting| setting.name == name).ok_or_else(|| {
             let name = cut(name);
@@ -181,7 +181,7 @@ impl Admin {
     }
 
     /// Returns the value in its usual spelling, so that `60s` and `1m` make no difference.
-    fn checked_setting(&self, name: &str, text: &str) -> Result<String> {
+    pub(super) fn checked_setting(&self, name: &str, text: &str) -> Result<String> {
         let setting = self.declared_setting(name)?;
         Ok(setting.kind.write(&read_central(setting, text).map_err(AdminError::invalid)?))
     }

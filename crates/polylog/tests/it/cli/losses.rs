@@ -47,6 +47,7 @@ const LOSSES: &str = r#"
     set_policy           | policy set p ^q expires=7 --priority 9      | This deletes up to 2 messages.
     delete_policy        | policy clear wide                           | This deletes 2 messages.
     import_definitions   | definitions import - --namespace /          | This deletes up to 1 message.
+    apply_definitions    | POST /v1/definitions/apply?preview=true PRUNE               | "deleted":1
     delete_namespace     | namespace delete other                      | This deletes 1 message.
     delete_trigger       | trigger delete on                           | This skips up to 3 messages.
     delete_webhook       | webhook delete hook                         | This deletes 1 message.
@@ -56,6 +57,8 @@ const LOSSES: &str = r#"
     delete_mqtt_retained | DELETE /v1/mqtt/retained?filter=cmd&preview=true           | "deleted":1
     take                 | POST /v1/queues/q/take?preview=true {"settlement":"ack"}   | "deleted":1
     release_orphans      | POST /v1/orphans/release?preview=true {"ids":[]}           | "deleted":0"#;
+
+const PRUNE: &str = r#"{"prune":true,"definitions":{"polylog_definitions":1,"namespaces":[]}}"#;
 
 const OBJECTS: &str = r#"
     PUT /v1/topics/t {}
@@ -100,7 +103,7 @@ fn every_change_is_known_as_safe_or_counts_its_messages_and_asks() {
     for row in LOSSES.trim().lines() {
         let [operation, line, part] = row.split('|').map(str::trim).collect::<Vec<_>>()[..] else { panic!("{row}") };
         let (asks, said) = if line.contains("/v1/") {
-            let (status, answer) = call(cli.node.http, "guest:guest", line);
+            let (status, answer) = call(cli.node.http, "guest:guest", &line.replace("PRUNE", PRUNE));
             (status == 428, answer.to_string())
         } else {
             let output = cli.run_with(line, &definitions.to_string());

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod contexts;
+mod definitions;
 mod demo;
 mod groups;
 mod help;

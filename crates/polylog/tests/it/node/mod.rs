@@ -22,7 +22,7 @@ pub mod rights;
 mod rollbacks;
 mod samples;
 mod shares;
-mod sites;
+pub mod sites;
 mod sql_worker;
 mod tiered;
 pub mod tls;

@@ -33,7 +33,7 @@ pub fn start(dir: &TestDir, name: &str) -> Node {
 }
 
 /// Returns the exit code, and the output behind the messages.
-fn try_run(site: &Node, line: &str, input: &str) -> (i32, String) {
+pub fn try_run(site: &Node, line: &str, input: &str) -> (i32, String) {
     let mut command = polylog();
     command.args(line.split_whitespace()).env("POLYLOG_API", site.http.to_string());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

@@ -6,6 +6,7 @@ mod damage;
 mod encryption;
 pub mod formats;
 mod golden;
+mod kinds;
 mod life;
 mod master_key;
 mod service;

@@ -12,8 +12,12 @@ use super::parameters::{self, OPERATOR_POLICY, VHOST_LIMITS};
 use super::request::{Answer, Request, done, merged, not_found};
 use super::{bindings, exchanges, limits, links, permissions, policies, queues, users, vhosts};
 use crate::answer;
+use crate::heads::kinds::section;
 use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};
+use ops::admin::definitions::{ApplyDefinitions, MARK};
+use ops::admin::dialect::OWNER_FIELD;
 use ops::admin::exchanges::Exchange;
+use ops::admin::kinds::Kind;
 use ops::admin::limits::Limited;
 use ops::admin::loss::Loss;
 use ops::admin::namespaces::QUEUE_TYPES;
@@ -27,6 +31,8 @@ use std::collections::HashSet;
 /// An import into one vhost skips these lists. Restrictions come first, in case the import stops halfway.
 const BROKER_PARTS: [&str; 5] = ["users", "vhosts", permissions::RULES, "topic_permissions", "permissions"];
 const VHOST_PARTS: [&str; 5] = ["policies", "parameters", "exchanges", "queues", "bindings"];
+/// The field that says what this format leaves out.
+const OMITS: &str = "polylog_omits";
 const PASSWORD_HINT: &str = "Users with polylog_credentials have an empty password_hash, because RabbitMQ cannot \
                              verify Polylog's hashes. Set their passwords after an import into RabbitMQ.";
 
@@ -52,6 +58,11 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
     let mut exchanges = admin.exchanges(vhost, all).await?.rows;
     let mut bindings = admin.bindings(vhost, Ends::default(), all).await?.rows;
     queues.retain(|queue| queue.owner.is_none() && admin.owner_of_queue(&queue.name).is_none());
+    // Without its webhook, a webhook's queue would accept messages that nobody posts.
+    for namespace in queues.iter().map(|queue| queue.namespace.clone()).collect::<HashSet<_>>() {
+        let of_events = admin.event_queues(&namespace).await?;
+        queues.retain(|queue| queue.namespace != namespace || !of_events.contains(&queue.name));
+    }
     exchanges.retain(|exchange| !exchange.name.is_empty());
     let queue_names: HashSet<_> = queues.iter().map(|queue| (&queue.namespace, &queue.name)).collect();
     let exchange_names: HashSet<_> = exchanges.iter().map(|exchange| (&exchange.namespace, &exchange.name)).collect();
@@ -75,9 +86,10 @@ pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
         "rabbitmq_version": &*version,
         "product_name": "Polylog",
         "product_version": crate::VERSION,
-        "queues": rows(&queues, queues::definition),
-        "exchanges": rows(&exchanges, exchanges::definition),
-        "bindings": rows(&bindings, bindings::definition),
+        OMITS: omissions(),
+        "queues": rows(&queues, |it| owned(queues::definition(it), it.user.as_deref())),
+        "exchanges": rows(&exchanges, |it| owned(exchanges::definition(it), it.user.as_deref())),
+        "bindings": rows(&bindings, |it| owned(bindings::definition(it), it.user.as_deref())),
         "policies": rows(&admin.policies(vhost, PolicyKind::Regular, all)?.rows, policies::row),
         "parameters": parameters::rows(admin, vhost)?,
     });
@@ -105,6 +117,20 @@ async fn export_heads(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
         }
     }
     Ok(parts)
+}
+
+fn omissions() -> String {
+    let omitted = Kind::ALL.iter().filter(|kind| kind.answers().file && !kind.answers().foreign_file);
+    let names = omitted.map(|kind| kind.plural().replace('_', " ")).collect::<Vec<_>>().join(", ");
+    format!(
+        "what RabbitMQ's format leaves out: {names}, and the bindings to these. Of the quotas, it has only RabbitMQ's \
+         limits. `polylog definitions export` has everything"
+    )
+}
+
+/// Without its owner, an imported object would act with the operator's rights.
+fn owned(row: Value, owner: Option<&str>) -> Value {
+    if owner.is_some() { merged(row, json!({ OWNER_FIELD: owner })) } else { row }
 }
 
 fn rows<T>(objects: &[T], row: fn(&T) -> Value) -> Value {
@@ -156,8 +182,14 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
     let admin = &admin.unrestricted()?;
     vhost.map(|name| admin.namespace(name)).transpose()?;
     let parts = document.as_object().ok_or_else(|| AdminError::invalid("the definitions are not a JSON object"))?;
+    if parts.contains_key(MARK) {
+        return import_own(admin, vhost, parts.clone()).await;
+    }
     let origin = Body(document).text("original_vhost_name");
     let mut import = Import { admin, vhost, origin, skipped: Vec::new(), absent: HashSet::new() };
+    if let Some(omitted) = Body(document).text(OMITS) {
+        import.skip(omitted.to_owned());
+    }
     let mut order = if vhost.is_none() { [&BROKER_PARTS[..], &VHOST_PARTS].concat() } else { VHOST_PARTS.to_vec() };
     order.extend(admin.key_dialects().iter().flat_map(|head| head.definition_parts()));
     order.push(links::PART);
@@ -175,6 +207,10 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
                 own_rows.push(row);
             } else {
                 import.row(part, row).await.map_err(|error| located(error, part, row))?;
+                if let Some(owner) = row.text(OWNER_FIELD) {
+                    let vhost = vhost.or(row.text("vhost")).unwrap_or_default();
+                    admin.audit_for_owner(vhost, &format!("{part}/{}", name_of(row)), owner);
+                }
             }
         }
     }
@@ -184,9 +220,24 @@ pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Res
     Ok(Imported { skipped: import.skipped })
 }
 
+/// Applies a file in Polylog's own format, without secrets and without a prune.
+async fn import_own(admin: &Admin, vhost: Option<&str>, definitions: ops::admin::Fields) -> Result<Imported> {
+    let applied =
+        admin.apply_definitions(section, vhost, &ApplyDefinitions { definitions, ..Default::default() }).await?;
+    match applied.changes.into_iter().find_map(|change| Some((change.object, change.error?))) {
+        Some((object, error)) => {
+            Err(AdminError::invalid(format!("{object}: {error}; `polylog definitions apply` shows what remains")))
+        }
+        None => Ok(Imported { skipped: applied.notes }),
+    }
+}
+
 /// The messages that the document's policies would drop from existing queues and streams. Each policy counts alone.
 pub async fn loss(admin: &Admin, vhost: Option<&str>, document: &Value) -> Result<Loss> {
     let mut loss = Loss::default();
+    if document.get(MARK).is_some() {
+        return Ok(loss);
+    }
     for (part, kind) in [("policies", PolicyKind::Regular), ("parameters", PolicyKind::Operator)] {
         for row in Body(document).rows(part) {
             let policy = match kind {
@@ -209,9 +260,13 @@ pub async fn loss(admin: &Admin, vhost: Option<&str>, document: &Value) -> Resul
     Ok(loss)
 }
 
+fn name_of(row: Body<'_>) -> &str {
+    ["name", "user", "source", "filter"].into_iter().find_map(|field| row.text(field)).unwrap_or_default()
+}
+
 /// Adds the row to an error, because a document may have thousands of rows.
 fn located(error: AdminError, part: &str, row: Body<'_>) -> AdminError {
-    let name = ["name", "user", "source", "filter"].into_iter().find_map(|field| row.text(field)).unwrap_or_default();
+    let name = name_of(row);
     let vhost = row.text("vhost").map(|vhost| format!(" in vhost {vhost:?}")).unwrap_or_default();
     AdminError::new(error.kind, format!("the import stopped in {part} at {name:?}{vhost}: {}", error.text))
 }
@@ -252,10 +307,12 @@ impl Import<'_> {
         let admin = self.admin;
         let vhost = self.vhost.or(row.text("vhost")).or(self.origin).ok_or_else(|| missing("vhost"));
         let name = row.required("name");
+        let owner = row.text(OWNER_FIELD);
         if let Some(head) = admin.key_dialects().iter().find(|head| head.definition_parts().contains(&part)) {
             let mut fields = row.0.as_object().cloned().unwrap_or_default();
             fields.remove("vhost");
-            return head.import(admin, vhost?, part, fields.into()).await;
+            fields.remove(OWNER_FIELD);
+            return head.import(&admin.routing_for(owner)?, vhost?, part, fields.into()).await;
         }
         match (part, row.text("component").unwrap_or_default()) {
             ("users", _) => {
@@ -298,8 +355,16 @@ impl Import<'_> {
                 self.absent.insert((vhost.to_owned(), name.to_owned()));
                 Ok(())
             }
-            ("exchanges", _) => admin.declare_exchange(vhost?, name?, &exchanges::read(row, true)?).await.map(drop),
-            ("queues", _) => admin.declare_queue(vhost?, name?, &typed_queue(row)?).await.map(drop),
+            ("exchanges", _) => {
+                admin.declare_exchange_for(owner, vhost?, name?, &exchanges::read(row, true)?).await.map(drop)
+            }
+            ("queues", _) => {
+                let vhost = vhost?;
+                let name = name?;
+                let queue = typed_queue(row)?;
+                let is_new = admin.creating_for(owner)?.declare_queue(vhost, name, &queue).await?.created;
+                if is_new { admin.set_sqs_attributes(vhost, name, &queue).await } else { Ok(()) }
+            }
             ("bindings", _) => {
                 let kind = if row.required("destination_type")? == "queue" {
                     DestinationKind::Queue
@@ -307,7 +372,7 @@ impl Import<'_> {
                     DestinationKind::Exchange
                 };
                 let binding = bindings::read(row, kind, row.required("destination")?)?;
-                self.bind(vhost?, row.required("source")?, &binding).await
+                self.bind(vhost?, row.required("source")?, &binding, owner).await
             }
             (_, component) => {
                 self.skip(format!("{component} parameter {:?}", name.unwrap_or_default()));
@@ -317,12 +382,12 @@ impl Import<'_> {
     }
 
     /// Skips a binding whose end is missing because the import skipped that end, or because a plugin would provide it.
-    async fn bind(&mut self, vhost: &str, source: &str, binding: &NewBinding) -> Result<()> {
+    async fn bind(&mut self, vhost: &str, source: &str, binding: &NewBinding, owner: Option<&str>) -> Result<()> {
         // Old exports list the default exchange's bindings, which always exist.
         if source.is_empty() {
             return Ok(());
         }
-        let bound = self.admin.bind(vhost, source, binding).await;
+        let bound = self.admin.routing_for(owner)?.bind(vhost, source, binding).await;
         let is_absent =
             |name: &str| name.starts_with("amq.") || self.absent.contains(&(vhost.to_owned(), name.to_owned()));
         match bound {

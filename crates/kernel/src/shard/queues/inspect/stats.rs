@@ -219,8 +219,9 @@ impl QueueOps<'_> {
                 let seen = own.filter(|binding| is_seen(&self.converted_topic(binding)));
                 // Unchecked: the other end is the head's own topic, on which a user may have only some keys.
                 let system = ctx.as_system();
-                let bindings = seen.filter_map(|binding| self.binding_stats(&system, binding)).collect();
-                Ok(QueueReport { bindings, ..QueueReport::default() })
+                let mut report = QueueReport::default();
+                seen.for_each(|binding| self.add_binding(&mut report, &system, binding));
+                Ok(report)
             }
             QueueQuery::Traffic => {
                 let backlog = self.queues.totals.ready + self.queues.totals.unsettled;
@@ -324,7 +325,7 @@ impl QueueOps<'_> {
             }
             last = Some(place);
             if binding.arguments.converter.is_none() {
-                report.bindings.extend(self.binding_stats(ctx, binding));
+                self.add_binding(&mut report, ctx, binding);
             }
         }
         Ok(report)
@@ -342,8 +343,15 @@ impl QueueOps<'_> {
         };
         let bindings = self.journal.state().routes.router().leading_to(to);
         let plain = bindings.iter().filter(|binding| binding.arguments.converter.is_none());
-        let bindings = plain.filter_map(|binding| self.binding_stats(ctx, binding)).collect();
-        Ok(QueueReport { bindings, ..QueueReport::default() })
+        let mut report = QueueReport::default();
+        plain.for_each(|binding| self.add_binding(&mut report, ctx, binding));
+        Ok(report)
+    }
+
+    fn add_binding(&self, report: &mut QueueReport, ctx: &Ctx, binding: &Binding) {
+        if let Some(stats) = self.binding_stats(ctx, binding) {
+            report.push_binding(stats, binding.user.as_deref());
+        }
     }
 
     /// Returns `None` if the caller may not describe both ends.

@@ -11,7 +11,7 @@
 mod clients;
 pub(super) mod fixture;
 mod format_2;
-mod kinds;
+pub(super) mod kinds;
 mod newer;
 mod script;
 

@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog definitions apply` with files that people write. `polylog/kinds.rs` carries every kind through an export.
+
+use super::{Cli, CommandOutput};
+use crate::support::mqtt_client::MqttClient;
+use crate::support::process::until;
+use crate::support::stand_in::call;
+use crate::support::web_client::WebClient;
+use serde_json::{Value, json};
+
+fn apply(cli: &Cli, flags: &str, mut file: Value) -> CommandOutput {
+    file["polylog_definitions"] = 1.into();
+    cli.run_with(&format!("definitions apply - {flags}"), &file.to_string())
+}
+
+#[test]
+fn a_file_in_any_spelling_is_applied_once_and_a_mistake_changes_nothing() {
+    let cli = Cli::new();
+    let record = |name, field| json!({ "type": "record", "name": name, "fields": [{ "name": "f", "type": field }] });
+    let references = json!([{ "name": "Z", "subject": "z", "version": 1 }]);
+    let mut file = json!({
+        "namespaces": [{ "name": "shop" }],
+        "settings": [{ "name": "history.bytes_max", "value": "9216KiB" }],
+        "topics": [{ "namespace": "shop", "name": "t", "settings": { "retention.ms": "2d", "rocketmq.perm": "4" } }],
+        "queues": [{ "name": "q", "durable": true, "arguments": { "x-message-ttl": "7s", "sqs.DelaySeconds": "1" } }],
+        "policies": [{ "namespace": "shop", "name": "p", "pattern": "q", "definition": { "expires": "1h" } }],
+        "alert_rules": [{ "name": "deep", "series": "backlog", "threshold": 5 }],
+        "schema_configs": [{ "mode": "readonly" }],
+        "rocketmq_groups": [{ "namespace": "shop", "name": "g", "topics": { "t": { "is_forbidden": true } } }],
+        "subjects": [
+            { "name": "a", "versions": [{ "schema": format!("{:#}", record("A", "Z")), "references": references }] },
+            { "name": "z", "versions": [{ "schema": format!("{:#}", record("Z", "int")) }] },
+        ],
+    });
+    let empty = cli.run("definitions export").json();
+    for (list, rows) in file.as_object().unwrap() {
+        let mut wrong = file.clone();
+        wrong[list][rows.as_array().unwrap().len() - 1]["colour"] = "red".into();
+        apply(&cli, "", wrong).fails(1, "unknown field `colour`");
+    }
+    apply(&cli, "", json!({ "topic": [] })).fails(1, "unknown list");
+    apply(&cli, "", json!({ "users": [{ "name": "a", "password": "b" }] })).fails(1, "file of secrets");
+    apply(&cli, "", json!({ "queues": [{ "name": "a" }, { "name": "a" }] })).fails(1, "twice");
+    assert!(apply(&cli, "--dry-run", file.clone()).ok().contains("create topics/t in shop\n"));
+    assert_eq!(cli.run("definitions export").json(), empty);
+
+    apply(&cli, "", file.clone()).ok();
+    assert_eq!(apply(&cli, "--prune", file.clone()).ok(), "");
+    assert_eq!(cli.http("GET /v1/permissions?namespace=shop")["total"], 0);
+    file["queues"][0]["arguments"]["sqs.DelaySeconds"] = "2".into();
+    assert_eq!(apply(&cli, "", file.clone()).ok(), "change queues/q\n  arguments.sqs.DelaySeconds: \"1\" -> \"2\"\n");
+    assert_eq!(apply(&cli, "", file.clone()).ok(), "");
+    file["queues"][0]["arguments"]["x-message-ttl"] = 1.into();
+    apply(&cli, "--prune --yes", file).fails(1, "a declaration cannot change");
+}
+
+#[test]
+fn nothing_is_deleted_or_shortened_without_prune_and_its_question() {
+    let cli = Cli::new();
+    cli.run_with("produce t --create", "a\nb\n").ok();
+    cli.run("queue create q").ok();
+    let before = cli.run("definitions export").ok();
+    for (file, loss) in [
+        (json!({ "topics": [{ "name": "t", "settings": { "retention.ms": "7" } }] }), "2 messages"),
+        (json!({ "topics": [{ "name": "t", "settings": { "retention.ms": "1h" } }] }), "0 messages"),
+        (json!({ "kafka_configs": [{ "name": "log.retention.ms", "value": "7" }] }), "up to 2 messages"),
+        (json!({ "policies": [{ "name": "p", "pattern": "q", "definition": { "max-length": 1 } }] }), "0 messages"),
+        (json!({ "queues": [{ "name": "q", "arguments": { "x-retention-ms": 60_000 } }] }), "0 messages"),
+        (json!({ "settings": [{ "name": "audit.bytes_max", "value": "1MiB" }] }), "0 messages"),
+    ] {
+        apply(&cli, "--yes", file.clone()).fails(1, "needs --prune");
+        apply(&cli, "--prune", file).fails(2, &format!("Delete or shorten 1 object? This deletes {loss}."));
+    }
+    let file = json!({ "namespace": "/", "topics": [] });
+    assert!(apply(&cli, "--yes", file.clone()).err.contains("lacks 1 object"));
+    apply(&cli, "--prune", file).fails(2, "This deletes 2 messages.");
+    apply(&cli, "--prune --yes", json!({ "topics": [{ "name": "no spaces" }] })).fails(1, "nothing is deleted");
+    assert_eq!(cli.run("definitions export").ok(), before);
+}
+
+#[test]
+fn a_prune_spares_administrators_sources_and_what_clients_own() {
+    let cli = Cli::new();
+    let mut file = cli.run("definitions export").json();
+    let topics = json!([{ "name": "errors", "sources": ["cards"] }, { "name": "app-store-changelog" }]);
+    apply(&cli, "", json!({ "topics": topics })).ok();
+    assert_eq!(apply(&cli, "--prune", json!({ "topics": [{ "name": "errors" }] })).ok(), "");
+    assert_eq!(cli.http("GET /v1/topics/errors")["settings"]["set"], json!({ "polylog.source.cards": "true" }));
+    cli.http(r#"PUT /v1/queues/reply {"auto_delete":true}"#);
+    cli.http(r#"POST /v1/exchanges/amq.direct/bindings {"destination":"reply"}"#);
+    MqttClient::connect(&cli.node, "id=lamp durable").ask("subscribe 1 a:1 $SYS/#:1");
+    file["users"] = json!([]);
+    file["permissions"] = json!([]);
+    assert_eq!(apply(&cli, "--prune --yes", file).ok(), "");
+    apply(&cli, "--prune --yes", json!({ "users": [{ "name": "guest" }] })).fails(1, "no longer be an administrator");
+}
+
+#[test]
+fn a_readers_full_queue_refuses_no_writer_after_an_import_and_a_denial_outlasts_an_older_file() {
+    let cli = Cli::new();
+    cli.run("topic create t").ok();
+    cli.http(r#"PUT /v1/users/ann {"password":"ann","tags":["management"]}"#);
+    cli.http(r#"PUT /v1/permissions/ann {"configure":"^q","write":"^q","read":".*"}"#);
+    for request in [
+        r#"PUT /v1/queues/q {"arguments":{"x-max-length":1,"x-overflow":"reject-publish"}}"#,
+        r##"POST /v1/exchanges/t/bindings {"destination":"q","key":"#"}"##,
+    ] {
+        assert_eq!(call(cli.node.http, "ann:ann", request).0, 200);
+    }
+    let files = ["polylog", "rabbitmq"].map(|format| cli.run(&format!("definitions export --format {format}")).ok());
+    for file in &files {
+        cli.run("queue delete q --yes").ok();
+        cli.run_with("definitions import -", file).ok();
+        assert_eq!([(); 3].map(|()| WebClient::connect(&cli.node).ask("POST /topics/t x").status), [202; 3]);
+        assert_ne!(cli.http("GET /v1/queues/q")["ready"], 0);
+    }
+    cli.http(r#"POST /v1/rules {"user":"ann","effect":"deny","action":"read","resource":"topic","name":"t"}"#);
+    until(|| cli.http("GET /v1/bindings?source=t")["total"] == 0);
+    files.iter().for_each(|file| cli.run_with("definitions import -", file).fails(1, "ann"));
+}
+
+#[test]
+fn a_trigger_keeps_its_dead_letters_and_its_position_while_its_topic_is_deleted() {
+    let cli = Cli::new();
+    let run = |lines: &str| lines.split("; ").for_each(|line| drop(cli.run_with(line, "{}\n").ok()));
+    let shows = |field: &str, value: Value| until(|| cli.http("GET /v1/triggers/on")[field] == value);
+    run("topic create t; queue create q; trigger create on --topic t --to queue:q");
+    let file = cli.run("definitions export").json();
+    run("queue delete q --yes; produce t");
+    shows("dead_letters", json!(1));
+    run("queue create q; trigger pause on; produce t; topic delete t --yes");
+    cli.run("trigger resume on").fails(1, "polylog topic restore t");
+    run("topic restore t; trigger resume on");
+    shows("backlog", json!(0));
+    assert_eq!(cli.http("GET /v1/queues/q")["ready"], 1);
+
+    run("topic delete t --yes; topic restore t --as other; produce other");
+    shows("state", json!("stopped"));
+    apply(&cli, "", file).ok();
+    run("produce t");
+    shows("backlog", json!(0));
+    assert_eq!(cli.http("GET /v1/queues/q")["ready"], 2);
+    shows("dead_letters", json!(1));
+}
+
+#[test]
+fn ten_thousand_objects_arrive_in_several_requests() {
+    let cli = Cli::new();
+    let rows = |count, row: fn(u32) -> Value| (0..count).map(row).collect::<Value>();
+    let file = json!({
+        "polylog_definitions": 1,
+        "topics": rows(1_000, |n| json!({ "name": format!("t{n}") })),
+        "queues": rows(4_500, |n| json!({ "name": format!("q{n}") })),
+        "bindings": rows(4_500, |n| json!({ "source": "amq.direct", "destination": format!("q{n}") })),
+    });
+    let first =
+        cli.http(&format!("POST /v1/definitions/apply {}", json!({ "definitions": file, "duration_ms_max": 0 })));
+    assert_eq!(first["remaining"], 10_000 - 64);
+    assert_eq!(apply(&cli, "", file.clone()).ok().lines().count(), 10_000 - 64);
+    assert_eq!(apply(&cli, "--prune", file).ok(), "");
+}
