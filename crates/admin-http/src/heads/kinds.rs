@@ -79,11 +79,11 @@ stores! {
     Schemas => [Subject, SchemaConfig],
     SqlJobs => [SqlObject, Table],
     Events => [Trigger, Webhook],
-    Links | CopyPositions => [Link],
+    Links | CopyPositions | CopyHistories => [Link],
     KeptTrims | KeptOffsets => [KeptTopic],
     Recalls | DelayCounts | Fanouts | Outbox => [Topic, Queue],
     // The kernel's records about the site itself, and a coordinator that stores nothing.
-    Sites | Lineages | Clock | AccountUsage | AmqpTraces => [],
+    Sites | Lineages | Openings | Ancestries | Clock | AccountUsage | AmqpTraces => [],
 }
 
 /// Checks the numbers of the heads' and services' stores, and the kernel's own numbers.

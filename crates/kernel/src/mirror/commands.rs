@@ -8,7 +8,6 @@ use crate::api::origin::Origin;
 use crate::api::reply::Reply;
 use crate::format::v1::change::{FORK_KIND, PAIR_KIND, UNSEEN_DEFINITION_KIND};
 use crate::mirror::{Answer, MirrorError, Request, copies, logs, state};
-use crate::tables::copy_positions::COPY_HISTORIES;
 
 impl copies::Request {
     /// Wraps the request for a shard.
@@ -74,9 +73,14 @@ impl logs::Answer {
 }
 
 impl state::ChangeChunk {
-    /// True for a chunk that a site before format 5 cannot store, and does not need.
-    pub fn needs_format_5(&self) -> bool {
-        matches!(self.bytes[..], [UNSEEN_DEFINITION_KIND, ..] | [PAIR_KIND, COPY_HISTORIES, ..])
+    /// True for a chunk that a site before format 5 cannot store, and does not need. The pairs of `stores` have been
+    /// mirrored only since that format.
+    pub fn needs_format_5(&self, stores: &[u8]) -> bool {
+        match self.bytes[..] {
+            [UNSEEN_DEFINITION_KIND, ..] => true,
+            [PAIR_KIND, which, ..] => stores.contains(&which),
+            _ => false,
+        }
     }
 
     /// False for the chunk that ends every comparison, even between equal sites.

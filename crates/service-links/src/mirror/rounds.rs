@@ -17,6 +17,7 @@ use super::partitions::Partitions;
 use crate::end::exchange::Load;
 use crate::end::link_task::{Halt, LinkTask, Phase, Sites};
 use crate::wire::{Call, Response};
+use contract::numbers::CoordinatorNumber;
 use kernel::Command;
 use kernel::auth::{ACCESS, mirrored};
 use kernel::mirror::state::{self, ChangeChunk, PAGE_BYTES, RoundEnd};
@@ -272,8 +273,9 @@ async fn send_position(link: &LinkTask, shard: ShardId) -> Result<(), Halt> {
 
 /// Sends chunks in their order, in calls of about a page. The last call counts the records.
 async fn send_chunks(link: &LinkTask, chunks: Vec<ChangeChunk>, record_count: u64) -> Result<(), Halt> {
+    const NEW_STORES: [u8; 2] = [CoordinatorNumber::CopyHistories as u8, CoordinatorNumber::Sqs as u8];
     let has_histories = link.has_histories();
-    let mut chunks = chunks.into_iter().filter(|chunk| has_histories || !chunk.needs_format_5()).peekable();
+    let mut chunks = chunks.into_iter().filter(|chunk| has_histories || !chunk.needs_format_5(&NEW_STORES)).peekable();
     while chunks.peek().is_some() {
         let mut page = Vec::new();
         let mut bytes = 0;
