@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `admin-http/src/heads/kinds.rs` | how the definitions export, compare, create and prune the kind |
 //! | `namespaces.rs` | how the deletion of a namespace removes the kind |
-//! | `polylog/tests/it/polylog/kinds.rs` | how to make a sample, with which the test tries each answer on real brokers |
+//! | `polylog/tests/it/polylog/kinds.rs` | how to make a sample, with which real brokers prove each answer |
 
 /// The outcome for an object when something is deleted that the object refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ kinds! {
     Recording         "mqtt_recordings"     Goes  Stays Goes      yes  yes     yes    yes    yes      yes;
     CommandTopic      "mqtt_command_topics" Stays Stays Goes      yes  yes     yes    yes    yes      yes;
     Session           "mqtt_sessions"       Stays Stays Goes      no   no      yes    yes    yes      no;
-    RetainedMessage   "retained_messages"   Stays Stays Goes      no   no      yes    yes    yes      no;
+    RetainedMessage   "retained_messages"   Stays Stays Goes      no   no      yes    yes    no       no;
     BrokerSetting     "rocketmq_settings"   Stays Stays Goes      yes  no      yes    yes    yes      yes;
     SubscriptionGroup "rocketmq_groups"     Stays Stays Goes      yes  no      yes    yes    yes      yes;
     NameServerValue   "rocketmq_values"     Stays Stays Goes      no   no      yes    yes    yes      yes;
