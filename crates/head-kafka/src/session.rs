@@ -80,7 +80,7 @@ pub struct Session {
     /// Pays for the requests in `queue`.
     charge: Charge,
     throttled_until_us: u64,
-    handshake_us: Option<u64>,
+    round_trip_us: Option<u64>,
     unopened: Option<ProducerIdAndEpoch>,
     commands: VecDeque<(ShardId, RequestId, Command, verbs::Sender)>,
     output: Output,
@@ -347,7 +347,7 @@ impl Session {
             output: Output::default(),
             served: VecDeque::new(),
             arriving: None,
-            handshake_us: None,
+            round_trip_us: None,
             unopened: None,
             active_us: now.mono_us,
             closing: None,
@@ -619,7 +619,7 @@ impl Session {
     fn cx<'a>(&'a mut self, now: Now, catalog: &'a Catalog, at: usize) -> (Cx<'a>, &'a mut State) {
         let queued = &mut self.queue[at];
         let cx = Cx {
-            handshake_us: &mut self.handshake_us,
+            round_trip_us: &mut self.round_trip_us,
             unopened: &mut self.unopened,
             now,
             catalog,

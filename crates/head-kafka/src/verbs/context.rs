@@ -30,8 +30,8 @@ pub struct Cx<'a> {
     pub who: &'a Arc<Ctx>,
     /// The client's address.
     pub client_host: &'a str,
-    /// The monotonic time of the first ApiVersions or SaslHandshake, whose answer every client awaits.
-    pub handshake_us: &'a mut Option<u64>,
+    /// The monotonic time of the connection's first request whose answer a client awaits before it sends EndTxn.
+    pub round_trip_us: &'a mut Option<u64>,
     /// The producer that has begun a transaction whose partitions were refused.
     pub unopened: &'a mut Option<ProducerIdAndEpoch>,
     pub login: &'a mut Login,

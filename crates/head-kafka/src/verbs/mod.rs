@@ -91,8 +91,12 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Started<Run
     if let Err(close) = request.check_item_count() {
         return Started::Done(close);
     }
-    if matches!(request, Request::ApiVersions(_) | Request::SaslHandshake(_)) {
-        cx.handshake_us.get_or_insert(cx.now.mono_us);
+    // KafkaJS reconnects without a handshake, but it looks for the coordinator before each EndTxn.
+    if matches!(
+        request,
+        Request::ApiVersions(_) | Request::SaslHandshake(_) | Request::FindCoordinator(_) | Request::Produce(_)
+    ) {
+        cx.round_trip_us.get_or_insert(cx.now.mono_us);
     }
     match request {
         Request::AddOffsetsToTxn(request) => spawn(cx, request, transaction::add_offsets),

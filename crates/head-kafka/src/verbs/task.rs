@@ -32,7 +32,7 @@ pub struct VerbTask {
     /// The request's API version.
     pub version: i16,
     pub settings: Arc<Settings>,
-    handshake_us: Option<u64>,
+    round_trip_us: Option<u64>,
     session: Shared<SessionState>,
     task: Task,
 }
@@ -84,7 +84,7 @@ impl VerbTask {
         VerbTask {
             version: cx.format.version,
             settings: cx.settings.clone(),
-            handshake_us: *cx.handshake_us,
+            round_trip_us: *cx.round_trip_us,
             session: session.clone(),
             task,
         }
@@ -107,9 +107,9 @@ impl VerbTask {
         std::mem::replace(&mut self.session.lock().unopened, producer)
     }
 
-    /// The time since [`Cx::handshake_us`]. The client has written the present request within that time.
-    pub fn handshake_age_us(&self) -> Option<u64> {
-        self.handshake_us.map(|at_us| self.now().mono_us.saturating_sub(at_us))
+    /// The time since [`Cx::round_trip_us`]. The client has written the present request within that time.
+    pub fn round_trip_age_us(&self) -> Option<u64> {
+        self.round_trip_us.map(|at_us| self.now().mono_us.saturating_sub(at_us))
     }
 
     /// True on the one broker that lists the namespace's groups and transactions ([`Brokers::reports`]).

@@ -9,7 +9,7 @@
 //!
 //! The home shard challenges an old EndTxn from an unexpected connection, because that request may be a delayed copy
 //! from an earlier transaction. KafkaJS never repeats EndTxn, so the head repeats the request where no such copy is
-//! possible: after a handshake that is younger than the open transaction. A young connection alone proves nothing,
+//! possible: after a round trip that is younger than the open transaction. A young connection alone proves nothing,
 //! because a proxy can hold up a whole connection together with its first request.
 
 use super::outcome::first_error;
@@ -95,14 +95,14 @@ pub async fn end(task: VerbTask, request: EndTxnRequest) -> Finish {
         Reply::Transaction(Err(NOT_OPEN)) if is_unopened && !request.committed => {
             reply = Reply::Transaction(Ok(Answer::Done(producer)));
         }
-        // A challenge is a single refusal, which the same connection passes by repeating its request. If the handshake
+        // A challenge is a single refusal, which the same connection passes by repeating its request. If the round trip
         // is younger than the transaction, the EndTxn cannot stem from an earlier one, so repeat it here.
         Reply::Transaction(Err(CHALLENGED)) => {
             let Reply::Transaction(listed) = task.transact(Request::List(Selection::Named(vec![name]))).await else {
                 return task::unexpected_reply();
             };
             if let Ok(Answer::Listed(rows)) = listed
-                && rows.iter().any(|row| task.handshake_age_us().is_some_and(|age_us| age_us < row.open_us))
+                && rows.iter().any(|row| task.round_trip_age_us().is_some_and(|age_us| age_us < row.open_us))
             {
                 reply = task.transact(end).await;
             }
