@@ -29,6 +29,13 @@ impl Journal {
         self.clock = Clock { started_us: now.mono_us, found_ms, stored_ms, arrived_before_ms, ..Clock::default() };
         self.clock.guard.read(Now { wall_ms: found_ms.unwrap_or(now.wall_ms), ..now });
         self.read_clock(now);
+        // The records that have arrived since an earlier jump are older than this one, and need the extension too.
+        let first_jump_ms = arrived_before_ms.or(found_ms.map(|ms| ms.saturating_add(JumpGuard::STEP_MS_MAX)));
+        let skipped_ms = self.state.queue_ms.saturating_add(JumpGuard::STEP_MS_MAX);
+        if self.clock.is_held && first_jump_ms.is_some_and(|ms| ms <= self.state.queue_ms) && skipped_ms < now.wall_ms {
+            self.clock.arrived_before_ms = Some(skipped_ms);
+            self.clock.must_store = true;
+        }
     }
 
     /// Begins or ends a hold. Call before any timer runs.
@@ -59,13 +66,14 @@ impl Journal {
             Some(stored_ms) => stored_ms.abs_diff(now.wall_ms) >= STORE_MS,
             None => self.config.stores_time && !self.frame.is_empty(),
         };
-        if is_due
-            && self.trusted_time(now) == now
+        if (self.clock.must_store || (is_due && self.trusted_time(now) == now))
             && self.config.format.allows(Format::V5)
             && self.has_capacity_for_pairs()
         {
-            self.clock.stored_ms = Some(now.wall_ms);
-            let time = StoredTime { trusted_ms: now.wall_ms, arrived_before_ms: self.clock.arrived_before_ms };
+            let trusted_ms = self.trusted_time(now).wall_ms;
+            self.clock.stored_ms = Some(trusted_ms);
+            self.clock.must_store = false;
+            let time = StoredTime { trusted_ms, arrived_before_ms: self.clock.arrived_before_ms };
             self.log(Entry::KvPair { which: CLOCK, pair: ClockTable::pair(&KEY, Some(&time)) });
         }
     }

@@ -73,6 +73,8 @@ pub(super) struct Clock {
     pub stored_ms: Option<u64>,
     /// See [`crate::ledger::queue::TtlExtension::arrived_before_ms`].
     pub arrived_before_ms: Option<u64>,
+    /// A second jump has moved `arrived_before_ms`, which the next start could not work out again.
+    pub must_store: bool,
 }
 
 impl Journal {
