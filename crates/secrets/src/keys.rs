@@ -102,6 +102,11 @@ impl Keyring {
         self.unsaved.lock().is_some() && stored(ACCESS_KEY, account).chain(stored(TOKEN, account)).next().is_some()
     }
 
+    /// For each of the user's access keys, whether this master key has sealed it.
+    pub fn opens_access_keys(&self, user: &str, account: &UserDefinition) -> impl Iterator<Item = bool> {
+        stored(ACCESS_KEY, account).map(move |(_, sealed)| self.decrypt(user, sealed).is_some())
+    }
+
     /// Returns the stored form of an access key. The first call blocks on the disk.
     ///
     /// # Errors

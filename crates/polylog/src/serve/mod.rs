@@ -112,10 +112,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
             Err(code) => return Ok(code),
         }
     } else {
-        // A node must start on a full disk, because only a running node can free space.
-        if let Err(why) = node.logins.keyring.store_fingerprint() {
-            tracing::warn!("the next start cannot check the master key: {why}");
-        }
+        remember_master_key(&node);
         runtime.block_on(first_users::create(&node, settings))?;
         if node.catalog.load().access.users().any(|(_, account)| node.logins.keyring.has_lost_the_key_of(account)) {
             tracing::error!(
@@ -327,5 +324,18 @@ async fn share_fairly(node: Arc<Node>) {
         };
         node.metrics.fairness_users.set(node.usage.fairness.user_count());
         node.metrics.slowed_users.change(std::mem::replace(&mut slowed_count, count), count);
+    }
+}
+
+/// A directory of release 0.2.0 has no fingerprint. That of a wrong key would keep the right key out.
+fn remember_master_key(node: &Node) {
+    let keyring = &node.logins.keyring;
+    let access = node.catalog.load().access.clone();
+    let mut opened = access.users().flat_map(|(user, account)| keyring.opens_access_keys(user, account)).peekable();
+    if opened.peek().is_some() && !opened.any(|is_opened| is_opened) {
+        tracing::warn!("the master key fits no stored access key. Restore the right key, or create the keys again");
+    } else if let Err(why) = keyring.store_fingerprint() {
+        // A node must start on a full disk, because only a running node can free space.
+        tracing::warn!("the next start cannot check the master key: {why}");
     }
 }

@@ -39,3 +39,20 @@ fn a_changed_master_key_stops_the_start_and_fsck_says_so() {
         Node::from(command());
     }
 }
+
+#[test]
+fn a_directory_without_a_fingerprint_does_not_adopt_a_wrong_key() {
+    let dir = TestDir::new();
+    let mut node = Node::start(&dir.data());
+    assert_eq!(call(node.http, "guest:guest", "PUT /v1/users/guest/keys/k {}").0, 200);
+    node.kill();
+    let [file, fingerprint] = ["master.key", "master.fingerprint"].map(|name| dir.data().join(name));
+    std::fs::remove_file(&fingerprint).unwrap();
+    let right = std::fs::read_to_string(&file).unwrap();
+    let wrong = format!("{}{}", if right.starts_with('A') { 'B' } else { 'A' }, &right[1..]);
+    for key in [&wrong, &right] {
+        std::fs::write(&file, key).unwrap();
+        Node::start(&dir.data()).kill();
+        assert_eq!(fingerprint.exists(), *key == right);
+    }
+}
