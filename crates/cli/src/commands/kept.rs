@@ -87,6 +87,9 @@ fn find(api: &Api, wanted: &str) -> Result<KeptTopic, CommandError> {
         (Some(_), _) => {
             Err(CommandError::usage("several kept topics have this name; give an id from `polylog topic restore`"))
         }
-        (None, _) => Err(CommandError::missing("kept topic", wanted, all.iter().map(|it| it.name.clone()))),
+        (None, _) => {
+            let text = format!("no kept topic is named {wanted:?}; `polylog topic restore` lists them");
+            Err(CommandError { exit: crate::outcome::NOT_FOUND, text })
+        }
     }
 }

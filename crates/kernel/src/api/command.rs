@@ -272,6 +272,7 @@ impl Owner {
                 | logs::Request::Position
                 | logs::Request::HasReached(_)
                 | logs::Request::DiscardTrim { .. }
+                | logs::Request::PinTrim { .. }
                 | logs::Request::ForgetOrphans { .. } => Owner::Addressee,
                 logs::Request::SiteStatus
                 | logs::Request::SetSiteStatus { .. }

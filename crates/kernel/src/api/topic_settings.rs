@@ -120,6 +120,13 @@ impl TopicSettings {
         TopicSettings { stored: stored.into_iter().collect(), ..self.clone() }
     }
 
+    /// For a topic that takes the name of one of its sources. A circle would close it to every user with a denial.
+    pub(crate) fn without_source(mut self, source: &str) -> TopicSettings {
+        let others = self.stored.iter().filter(|(name, _)| name.strip_prefix(SOURCE_PREFIX) != Some(source));
+        self.stored = others.cloned().collect();
+        self
+    }
+
     /// See [`crate::catalog::Topic::is_mirror`].
     pub fn is_mirror(&self) -> bool {
         self.stored.iter().any(|(name, _)| **name == *MIRROR_SETTING)

@@ -106,6 +106,9 @@ pub enum Request {
     Applied { term: u64 },
     /// In a mirror's home shard: stores such positions, before their changes. Answered with `Done`.
     SetApplied { term: u64, positions: Vec<(ShardId, Position)> },
+    /// On each of [`crate::Catalog::shards_of`]: keeps a trim for the whole recoverable time from now on, unless the
+    /// storage is full. Answered with `Done`.
+    PinTrim { id: TopicId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -30,7 +30,10 @@ pub(crate) struct KeptTrim {
     pub id: TopicId,
     pub from: Offset,
     pub to: Offset,
+    /// The time of the trim, or of the latest step of its restore.
     pub since_ms: u64,
+    /// A restore has begun. Its own copy can make the space short, which must not erase the rest of its source.
+    pub is_pinned: bool,
 }
 
 pub(crate) type KeptTrims = Table<TrimRow>;

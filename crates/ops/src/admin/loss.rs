@@ -238,15 +238,18 @@ pub(super) async fn of_retention(scope: &Scope, topic: &Topic, after: &TopicSett
     const SOON_MS: u64 = 60_000;
     let age_ms_max = lowered(topic.settings.retention_ms, after.retention_ms);
     let bytes_max = lowered(topic.settings.retention_bytes, after.retention_bytes);
-    let begins_compaction = topic.settings.compaction.is_none() && after.compaction.is_some();
+    let compacts_more = after.compaction.as_ref().is_some_and(|after| {
+        let before = topic.settings.compaction.as_ref();
+        before.is_none_or(|before| after.lag_ms_min < before.lag_ms_min || after.tombstone_ms < before.tombstone_ms)
+    });
     let mut loss = Loss::default();
-    if age_ms_max.is_none() && bytes_max.is_none() && !begins_compaction {
+    if age_ms_max.is_none() && bytes_max.is_none() && !compacts_more {
         return Ok(None);
     }
     for (index, stats) in topics::describe(scope, &topic.partitions).await?.into_iter().enumerate() {
         let stats = stats.ok_or_else(|| AdminError::unavailable("a partition is being created or deleted"))?;
         let gaps = scope.catalog().gaps_at(topic, index as u32);
-        if begins_compaction || bytes_max.is_some_and(|max| stats.stored_bytes > max) {
+        if compacts_more || bytes_max.is_some_and(|max| stats.stored_bytes > max) {
             loss += Loss::deleting_up_to(gaps.count_in(stats.start.0..stats.high.0));
         } else if let Some(age_ms) = age_ms_max.filter(|_| stats.start < stats.high) {
             let oldest_ms = (scope.host.now().wall_ms + SOON_MS).saturating_sub(age_ms);

@@ -107,7 +107,8 @@ impl Journal {
                 self.begin_group(0);
                 match kept_as {
                     Some(id) => {
-                        self.keep_trim(trim.partition, KeptTrim { id, from: start, to: before, since_ms: now.wall_ms })
+                        let kept = KeptTrim { id, from: start, to: before, since_ms: now.wall_ms, is_pinned: false };
+                        self.keep_trim(trim.partition, kept)
                     }
                     None => self.erase_trimmed(trim.partition, before),
                 };

@@ -178,15 +178,12 @@ impl MirrorOps<'_> {
                 let recoverable_ms = self.journal.config().recoverable_ms;
                 Outcome::Report(Answer::KeptRanges { ranges, recoverable_ms }, self.journal.state().applied)
             }
-            Request::DiscardTrim { id } => {
-                let trimmed: Vec<PartitionId> = self.journal.kept_trims().map(|(partition, _)| *partition).collect();
-                for partition in trimmed {
-                    if self.check_partition(namespace, partition).is_ok() {
-                        self.journal.change_trims(partition, |trims| trims.retain(|trim| trim.id != *id));
-                    }
+            Request::DiscardTrim { id } => self.change_trims(namespace, |trims| trims.retain(|trim| trim.id != *id)),
+            Request::PinTrim { id } => self.change_trims(namespace, |trims| {
+                for trim in trims.iter_mut().filter(|trim| trim.id == *id) {
+                    *trim = KeptTrim { since_ms: now.wall_ms, is_pinned: true, ..*trim };
                 }
-                Outcome::Logged(Answer::Done)
-            }
+            }),
             Request::Discard { topic } => {
                 let kept = self.topic_in(NamespaceId(!namespace.0), *topic)?;
                 ctx.audit(format_args!("the kept topic {}", kept.name), "deleted");
@@ -194,6 +191,16 @@ impl MirrorOps<'_> {
                 Outcome::Placed
             }
         })
+    }
+
+    fn change_trims(&mut self, namespace: NamespaceId, change: impl Fn(&mut Vec<KeptTrim>)) -> Outcome {
+        let trimmed: Vec<PartitionId> = self.journal.kept_trims().map(|(partition, _)| *partition).collect();
+        for partition in trimmed {
+            if self.check_partition(namespace, partition).is_ok() {
+                self.journal.change_trims(partition, &change);
+            }
+        }
+        Outcome::Logged(Answer::Done)
     }
 
     fn align_all(
@@ -254,7 +261,7 @@ impl MirrorOps<'_> {
         };
         let mut ranges: Vec<_> = partitions_in(state, Scope::of(NamespaceId(!namespace.0))).filter_map(whole).collect();
         for (id, trims) in self.journal.kept_trims().filter(|(id, _)| self.check_partition(namespace, **id).is_ok()) {
-            for &KeptTrim { id: trim, from, to, since_ms } in trims {
+            for &KeptTrim { id: trim, from, to, since_ms, .. } in trims {
                 ranges.extend(whole(*id).map(|all| KeptRange {
                     id: trim,
                     from,
@@ -309,7 +316,11 @@ impl MirrorOps<'_> {
         let name = name.or_else(|| former.map(Arc::from)).ok_or(Error::NotFound)?;
         let partition_count = kept.partitions.len() as u32;
         // Rules go by names. Under a new name, a user with a wildcard grant would read what a rule has denied so far.
-        let settings = kept.settings.with_sources(former.filter(|former| **former != *name));
+        let settings = kept.settings.with_sources(former).without_source(&name);
+        // A queue of the same name would hide a stream from every client.
+        if settings.is_queue && self.queues.id_of(self.journal.state(), ctx.namespace, &name).is_some() {
+            return Err(Error::Declare(DeclareError::Exists).into());
+        }
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         check_log_capacity(self.journal, self.journal.has_capacity())?;
         let has_former_name = Label::of(&kept.name).is_some_and(|label| *label.name == *name);
@@ -403,7 +414,8 @@ fn check_rights(ctx: &Ctx, request: &Request) -> Result<(), MirrorError> {
         Request::Restore { .. }
         | Request::Discard { .. }
         | Request::KeptRanges { .. }
-        | Request::DiscardTrim { .. } => ctx.may(Resource::Node, Action::Alter),
+        | Request::DiscardTrim { .. }
+        | Request::PinTrim { .. } => ctx.may(Resource::Node, Action::Alter),
     };
     if is_allowed { Ok(()) } else { Err(MirrorError::Denied) }
 }

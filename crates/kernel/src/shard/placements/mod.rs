@@ -412,6 +412,9 @@ impl PlacementOps<'_> {
         let reply = (ctx.connection, request_id, Reply::Deleted(Ok(())));
         // Unchecked: no right is lifted. The broker deletes only what has expired, or what a deleted vhost leaves.
         if ctx.principal == Principal::System || !self.journal.keeps_deleted(ctx.namespace) {
+            if self.journal.config().recoverable_ms > 0 && self.journal.is_space_short(ctx.namespace) {
+                self.report_early_end(ctx.namespace, &topic.name);
+            }
             return self.remove_topic(id, Some(reply));
         }
         // As in `remove_topic`, no reply waits for the other shards.

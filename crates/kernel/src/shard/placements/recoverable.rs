@@ -38,22 +38,22 @@ impl PlacementOps<'_> {
 
     #[cold]
     fn sweep_trims(&mut self, now: Now) {
-        let mut ended: Vec<(PartitionId, usize)> = Vec::new();
+        let mut ended: Vec<(PartitionId, TopicId)> = Vec::new();
         for (id, trims) in self.journal.kept_trims() {
-            let count = match self.journal.state().partitions.get(*id).map(|partition| &partition.hosted) {
-                None => trims.len(),
-                Some(hosted) if self.journal.is_space_short(visible(hosted.namespace)) => {
-                    self.report_early_end(visible(hosted.namespace), &hosted.name);
-                    trims.len()
+            let hosted = self.journal.state().partitions.get(*id).map(|partition| &partition.hosted);
+            for trim in trims {
+                if let Some(hosted) = hosted.filter(|_| !self.is_over(now, trim.since_ms)) {
+                    let namespace = visible(hosted.namespace);
+                    if !self.journal.is_space_short(namespace) || (trim.is_pinned && !self.journal.is_storage_full()) {
+                        continue;
+                    }
+                    self.report_early_end(namespace, &hosted.name);
                 }
-                Some(_) => trims.iter().take_while(|trim| self.is_over(now, trim.since_ms)).count(),
-            };
-            if count > 0 {
-                ended.push((*id, count));
+                ended.push((*id, trim.id));
             }
         }
-        for (id, count) in ended {
-            self.journal.change_trims(id, |trims| drop(trims.drain(..count)));
+        for (partition, id) in ended {
+            self.journal.change_trims(partition, |trims| trims.retain(|trim| trim.id != id));
         }
     }
 
@@ -119,7 +119,7 @@ impl PlacementOps<'_> {
         self.remove_topic(id, None);
     }
 
-    fn report_early_end(&self, namespace: NamespaceId, topic: &str) {
+    pub(super) fn report_early_end(&self, namespace: NamespaceId, topic: &str) {
         let vhost = self.journal.state().published_access.namespace_name(namespace).map(|vhost| &**vhost);
         let outcome = "the deleted records can no longer be restored: the disk, the memory or a quota is short";
         Requester { vhost, ..Requester::default() }.refused(

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Kept topics: what a deletion, an operator's trim or a mirror has set aside, and an administrator can restore.
 //!
-//! Owns: the list, and the name of a restored topic. Must not know: when kept data ends.
+//! Owns: the list, and the name and the denials of a restored topic. Must not know: when kept data ends.
 
 mod trimmed;
 
 use super::links::ask_logs;
 use super::listing::{Key, Row, Selector};
 use super::loss::Loss;
-use super::{Admin, AdminError, Page, Query, Result, Scope};
+use super::{Admin, AdminError, Page, Query, Result, Scope, registry};
+use kernel::auth::{AuthDecision, Kind, Names, Rule};
 use kernel::mirror::SiteRole;
 use kernel::mirror::logs::{Answer, KEPT_MS, Kept, KeptFor, KeptRange, Request};
 use model::TopicId;
@@ -94,6 +95,7 @@ impl Admin {
             return Err(AdminError::conflict("only the home site restores a topic; run `polylog link switch` here"));
         }
         let name = new_name(&scope, &found, wish.name)?;
+        self.copy_denials(&scope, &found.row.name, &name).await?;
         let mut remaining_records = 0;
         if found.row.reason == KeptReason::Trimmed {
             remaining_records = trimmed::restore(&scope, &found.ranges, &name).await?;
@@ -122,6 +124,30 @@ impl Admin {
     pub async fn kept_topic_loss(&self, namespace: &str, id: &str) -> Result<Loss> {
         Ok(Loss::deleting(find(&self.enter_links(namespace)?, id).await?.row.records.unwrap_or(0)))
     }
+
+    /// Rules go by names. The restored topic's stored source stops only readers, so under a new name a user with a
+    /// wildcard grant could write to the topic or delete it against a rule.
+    async fn copy_denials(&self, scope: &Scope, former: &str, name: &str) -> Result<()> {
+        let access = scope.catalog().access.clone();
+        let mut changes = Vec::new();
+        for rule in access.rules(scope.ctx.namespace) {
+            let covers = |name: &str| match &rule.names {
+                Names::Any => true,
+                Names::Literal(topic) | Names::Keys { topic, .. } => **topic == *name,
+                Names::Prefix(prefix) => name.starts_with(&**prefix),
+            };
+            if rule.kind != Kind::Topic || rule.verdict == AuthDecision::Allow || !covers(former) || covers(name) {
+                continue;
+            }
+            let names = match &rule.names {
+                Names::Keys { filter, .. } => Names::Keys { topic: name.into(), filter: filter.clone() },
+                _ if rule.verdict == AuthDecision::DenyByDefault => Names::Prefix(name.into()),
+                _ => Names::Literal(name.into()),
+            };
+            changes.push(Rule { names, ..Rule::clone(rule) }.put(scope.ctx.namespace));
+        }
+        if changes.is_empty() { Ok(()) } else { registry::change_as(self, Vec::new(), changes).await.map(drop) }
+    }
 }
 
 /// The topics that the namespace's mirror has set aside. Asks only the home shard.
@@ -136,15 +162,18 @@ fn new_name(scope: &Scope, found: &Found, wanted: Option<String>) -> Result<Stri
     if let Some(begun) = catalog.by_id(&scope.ctx, found.id) {
         return Ok(begun.name.to_string());
     }
-    let is_free = |name: &String| catalog.by_name(&scope.ctx, name).is_none();
     let former = &found.row.name;
     let numbered = (2..=catalog.topic_count() + 1).map(|number| format!("{former}-restored-{number}"));
     let mut usual = [former.clone(), format!("{former}-restored")].into_iter().chain(numbered);
-    if let Some(name) = wanted.as_ref().filter(|name| *name != former) {
-        scope.host.log_dialect().check_topic_name(scope, name)?;
+    let is_free = |name: &String| catalog.by_name(&scope.ctx, name).or(catalog.alike(&scope.ctx, name)).is_none();
+    let taken = || AdminError::conflict("a topic with this name exists; choose another name");
+    let name = wanted.or_else(|| usual.find(is_free)).filter(is_free).ok_or_else(taken)?;
+    // The former name may be one that only RocketMQ or AMQP allows.
+    if name != *former {
+        let checked = scope.host.log_dialect().check_topic_name(scope, &name);
+        checked.map_err(|error| AdminError::invalid(format!("choose another name than {name}: {error}")))?;
     }
-    let name = wanted.or_else(|| usual.find(is_free)).filter(is_free);
-    name.ok_or_else(|| AdminError::conflict("a topic with this name exists; choose another name"))
+    Ok(name)
 }
 
 async fn find(scope: &Scope, id: &str) -> Result<Found> {

@@ -23,6 +23,7 @@ pub(super) async fn restore(scope: &Scope, ranges: &[KeptRange], name: &str) -> 
     let KeptRange { id, topic, .. } = ranges[0];
     let find = |id| scope.catalog().by_id(&scope.ctx, id).cloned();
     let source = find(topic).ok_or_else(|| AdminError::conflict("the trimmed topic is deleted; restore it first"))?;
+    ask_each_shard(scope, Request::PinTrim { id }).await?;
     if find(id).is_none() {
         let partition_count = source.partitions.len() as u32;
         let settings = source.settings.with_sources([&*source.name]);
@@ -54,9 +55,13 @@ pub(super) async fn restore(scope: &Scope, ranges: &[KeptRange], name: &str) -> 
 }
 
 pub(super) async fn discard(scope: &Scope, id: TopicId) -> Result<()> {
+    ask_each_shard(scope, Request::DiscardTrim { id }).await
+}
+
+async fn ask_each_shard(scope: &Scope, request: Request) -> Result<()> {
     let shards: Vec<_> = scope.catalog().shards_of(scope.ctx.namespace).collect();
     for shard in shards {
-        ask_logs(scope, shard, Request::DiscardTrim { id }).await?;
+        ask_logs(scope, shard, request.clone()).await?;
     }
     Ok(())
 }

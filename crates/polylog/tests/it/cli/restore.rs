@@ -91,12 +91,63 @@ fn only_an_administrator_restores_and_a_new_name_keeps_the_denials() {
     assert_eq!(as_eve(&format!("POST /v1/kept-topics/{id}/restore {{}}")), 403);
     assert_eq!(as_eve(&format!("DELETE /v1/kept-topics/{id}")), 403);
 
-    cli.run("rule add eve --deny read --topic pay").ok();
+    cli.run("rule add eve --deny read,delete --topic pay").ok();
     cli.run("topic create pay").ok();
     cli.run("topic restore pay --as pay").fails(1, "exists");
     assert_eq!(cli.run("topic restore pay").err, "restored: pay-restored\n");
     assert_eq!(cli.run("consume pay-restored").ok(), "secret\n");
     assert_eq!(as_eve("GET /v1/topics/pay-restored/records"), 403);
+    assert_eq!(as_eve("DELETE /v1/topics/pay-restored"), 403);
+
+    cli.run("topic create open").ok();
+    for (from, to) in [("open", "aside"), ("aside", "open")] {
+        cli.run(&format!("topic delete {from} --yes")).ok();
+        cli.run(&format!("topic restore {from} --as {to}")).ok();
+    }
+    assert_eq!(as_eve("GET /v1/topics/open/records"), 200, "a topic is not its own source");
+}
+
+#[test]
+fn a_restore_takes_no_name_that_a_creation_would_refuse() {
+    let cli = Cli::new();
+    let run = |lines: &str| lines.split("; ").for_each(|line| drop(cli.run(line).ok()));
+    run("queue create s --type stream; queue delete s --yes; queue create s");
+    cli.run("topic restore s").fails(1, "exists");
+    run("topic create a.b; topic delete a.b --yes; topic create a_b");
+    assert_eq!(cli.run("topic restore a.b").err, "restored: a.b-restored\n");
+    let long = "x".repeat(245);
+    run(&format!("topic create {long}; topic delete {long} --yes; topic create {long}"));
+    cli.run(&format!("topic restore {long}")).fails(1, "choose another name");
+}
+
+#[test]
+fn a_restore_that_exhausts_the_quota_does_not_erase_its_own_source() {
+    let dir = TestDir::new();
+    let cli = Cli { node: Node::start_with(&dir.data(), &[("POLYLOG_RETENTION_CHECK_MS", "10ms")]), dir };
+    cli.run("quota set --namespace / stored_bytes_max=20MiB").ok();
+    cli.run("topic create t").ok();
+    let mut client = Client::connect(cli.node.kafka);
+    for _ in 0..24 {
+        client.produce("t", &[&vec![0; 512 * 1024]]);
+    }
+    cli.run("topic trim t --before latest --yes").ok();
+    // The quota lags behind the writes, so the first attempt may already succeed.
+    cli.run("topic restore t");
+    if !cli.kept().is_empty() {
+        cli.run("quota set --namespace / stored_bytes_max=40MiB").ok();
+        cli.run("topic restore t").ok();
+    }
+    assert_eq!(cli.http("GET /v1/topics/t-restored")["partitions"][0]["end_offset"], 24);
+}
+
+#[test]
+fn a_shorter_time_of_compaction_needs_the_question() {
+    let cli = Cli::new();
+    cli.run("topic create t -c cleanup.policy=compact -c min.compaction.lag.ms=7d").ok();
+    cli.http(r#"POST /v1/topics/t/records {"key":"k","value":"v"}"#);
+    for setting in ["min.compaction.lag.ms", "delete.retention.ms"] {
+        cli.run(&format!("topic alter t -c {setting}=7")).fails(2, "up to 1 message");
+    }
 }
 
 #[test]
