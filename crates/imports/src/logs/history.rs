@@ -11,6 +11,11 @@ use model::partitioner::stable_hash;
 use serde::{Deserialize, Serialize};
 
 pub const PREFIX: &str = "last/";
+/// The progress stores the last records of this many lanes, in about a quarter of its capacity. Further lanes keep
+/// theirs in memory, so a restart of this broker skips their check.
+pub const SAVED_MAX: usize = 10_000;
+/// One request stores this many entries.
+pub const REQUEST_ENTRIES_MAX: usize = 1_000;
 
 /// A lane's key in the link's progress, after [`PREFIX`].
 pub fn key(topic: &str, index: usize) -> String {

@@ -43,7 +43,7 @@ use node::links::{Local, Runner};
 use service_links::definitions::{Kind, Order};
 use service_links::report::Counts;
 use source::{Inventory, Remote, Source, SourceGroup, SourceTopic};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use topics::Followed;
@@ -105,6 +105,10 @@ struct Import<D> {
     groups: positions::Groups,
     /// By [`history::key`].
     last_records: BTreeMap<String, history::LastRecord>,
+    /// The keys of the last records that have a progress entry.
+    saved_keys: BTreeSet<String>,
+    /// The log has said that the progress refuses those entries.
+    has_warned_of_progress: bool,
     /// The progress entries that the end of this round stores.
     unsaved: Vec<(String, Option<String>)>,
     /// Every progress entry has its cuts.
@@ -159,13 +163,16 @@ pub async fn run<D: Dialect>(runner: Runner, dialect: D) -> Result<(), String> {
 impl<D: Dialect> Import<D> {
     async fn load(runner: Runner, dialect: D) -> Result<Import<D>, String> {
         let progress = runner.progress().await?;
+        let last_records = progress_under(&progress, history::PREFIX)?;
         Ok(Import {
             dialect,
             local: runner.open()?,
             topics: topics::read_progress(&progress)?,
             refused: BTreeMap::new(),
             groups: positions::Groups::read_progress(&progress)?,
-            last_records: progress_under(&progress, history::PREFIX)?,
+            saved_keys: last_records.keys().cloned().collect(),
+            has_warned_of_progress: false,
+            last_records,
             unsaved: Vec::new(),
             is_cut_over: progress.contains_key(topics::CUT_KEY),
             is_promoted: false,

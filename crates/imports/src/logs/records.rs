@@ -144,8 +144,15 @@ impl<D: Dialect> Import<D> {
             }
         }
         self.local.hold(0);
-        let unsaved = std::mem::take(&mut self.unsaved);
-        if unsaved.is_empty() { Ok(()) } else { self.runner.save_progress(unsaved).await }
+        // An older entry only weakens the check after a restart, so records keep flowing.
+        for entries in std::mem::take(&mut self.unsaved).chunks(history::REQUEST_ENTRIES_MAX) {
+            if let Err(why) = self.runner.save_progress(entries.to_vec()).await
+                && !std::mem::replace(&mut self.has_warned_of_progress, true)
+            {
+                tracing::warn!(link = self.runner.definition().name, why, "cannot store the last imported records");
+            }
+        }
+        Ok(())
     }
 
     /// The record that the source must show before the lane and its groups go on.
@@ -311,7 +318,11 @@ impl<D: Dialect> Import<D> {
         }
         if let Some(last) = LastRecord::of(&page) {
             let key = history::key(name, index);
-            self.unsaved.push(progress_entry(history::PREFIX, &key, &last));
+            // No shares: the progress belongs to one link.
+            if self.saved_keys.len() < history::SAVED_MAX || self.saved_keys.contains(&key) {
+                self.saved_keys.insert(key.clone());
+                self.unsaved.push(progress_entry(history::PREFIX, &key, &last));
+            }
             self.last_records.insert(key, last);
         }
         let cursor = self.cursor(name, index);

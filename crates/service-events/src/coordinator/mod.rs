@@ -270,6 +270,10 @@ impl StateStore for Events {
         if self.store.by_revision.get(&(id.namespace, definition.revision)).is_some_and(|other| *other != id) {
             return Err("another definition has its revision here; create it again".to_owned());
         }
+        // A later user of that name must not inherit the definition. A present owner's rights are checked as always.
+        if let Some(owner) = definition.owner.user.as_ref().filter(|user| self.access.user(user).is_none()) {
+            return Err(format!("this site lacks its owner {owner}"));
+        }
         if let store::Body::Trigger(_, run) = &mut definition.body {
             let topic = local_topic(TopicId(run.topic)).ok_or("this site lacks the trigger's topic")?;
             if std::mem::replace(&mut run.topic, topic.0) != topic.0 {

@@ -10,7 +10,7 @@
 use super::asking::{Pending, Retry, ancestries, placement};
 use crate::end::bundle::{self, Bundle, READS_MAX};
 use crate::end::link_task::{Backlog, Halt, LinkTask};
-use crate::wire::{Address, BatchRange, Call, Response};
+use crate::wire::{Address, BatchRange, Call, MirroredLog, Response};
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
 use kernel::catalog::Edition;
@@ -172,7 +172,8 @@ impl Partitions {
         let mut asked = Vec::new();
         for (id, (ancestry, _)) in &found {
             self.rows.entry(*id).and_modify(|row| row.told_epoch = Some(ancestry.epoch));
-            asked.push((lineage(&self.rows[id]), ancestry.encode()));
+            let (address, lineage) = lineage(&self.rows[id]);
+            asked.push(MirroredLog { address, lineage, ancestry: ancestry.encode() });
         }
         Ok((found.into_keys().collect(), Call::AlignHistories(asked)))
     }

@@ -10,8 +10,7 @@
 use super::asking::{self, Pending, Retry, ask_logs, ask_state, by_shard, halt_of, placement};
 use crate::end::exchange::Load;
 use crate::end::link_task::{Halt, LinkTask, Sites};
-use crate::wire::{Address, BatchRange, Call, Response};
-use bytes::Bytes;
+use crate::wire::{Address, BatchRange, Call, MirroredLog, Response};
 use kernel::api::error::CoordinatorError;
 use kernel::auth::access::is_administrator;
 use kernel::auth::{ACCESS, mirrored, registry};
@@ -118,7 +117,11 @@ impl Follower<'_> {
         match call {
             Call::Lead { .. } => {}
             Call::Align(partitions) => {
-                let partitions = partitions.into_iter().map(|partition| (partition, Ancestry::default().encode()));
+                let partitions = partitions.into_iter().map(|(address, lineage)| MirroredLog {
+                    address,
+                    lineage,
+                    ancestry: Ancestry::default().encode(),
+                });
                 return self.align(partitions.collect()).await.map(Response::Aligned);
             }
             Call::AlignHistories(partitions) => return self.align(partitions).await.map(Response::Aligned),
@@ -172,9 +175,9 @@ impl Follower<'_> {
         placement(&self.link.catalog(), &self.link.ctx(), address)
     }
 
-    async fn align(&self, partitions: Vec<((Address, Bytes), Bytes)>) -> Result<Vec<Option<Offset>>, Halt> {
+    async fn align(&self, partitions: Vec<MirroredLog>) -> Result<Vec<Option<Offset>>, Halt> {
         let mut by_shard = BTreeMap::<ShardId, (Vec<usize>, Vec<_>)>::new();
-        for (at, ((address, lineage), ancestry)) in partitions.iter().enumerate() {
+        for (at, MirroredLog { address, lineage, ancestry }) in partitions.iter().enumerate() {
             if let Some(Placement { partition, shard, .. }) = self.placement(*address) {
                 let (places, asked) = by_shard.entry(shard).or_default();
                 places.push(at);
@@ -196,7 +199,7 @@ impl Follower<'_> {
                 offsets[at] = match result {
                     Ok(Aligned::From { next, .. }) => Some(next),
                     Ok(Aligned::Recopy { why, has_orphans }) => {
-                        let ((address, _), _) = partitions[at];
+                        let address = partitions[at].address;
                         self.warn_of_recopy(address, why);
                         Some(self.recopy(address, partition, lineage, ancestry, has_orphans).await?)
                     }

@@ -152,28 +152,10 @@ mod tests {
     /// Lets A, the defined source, and B take their steps until neither site changes.
     fn settle(mut a: SiteStatus, mut b: SiteStatus, has_met: bool) -> ([SiteStatus; 2], [Step; 2]) {
         for _ in 0..10 {
-            let steps = [
-                Meeting {
-                    own_id: A,
-                    other_id: B,
-                    own: a,
-                    other: b,
-                    direction: Direction::Out,
-                    has_met,
-                    is_rolled_back: false,
-                }
-                .step(),
-                Meeting {
-                    own_id: B,
-                    other_id: A,
-                    own: b,
-                    other: a,
-                    direction: Direction::In,
-                    has_met,
-                    is_rolled_back: false,
-                }
-                .step(),
-            ];
+            let direction = Direction::Out;
+            let first = Meeting { own_id: A, other_id: B, own: a, other: b, direction, has_met, is_rolled_back: false };
+            let second = Meeting { own_id: B, other_id: A, own: b, other: a, direction: Direction::In, ..first };
+            let steps = [first.step(), second.step()];
             let before = [a, b];
             for (site_status, step) in [&mut a, &mut b].into_iter().zip(&steps) {
                 if let Step::Join(next) | Step::Become(next) = step {

@@ -166,7 +166,7 @@ pub(crate) enum Call {
     /// Answered with `Copied`.
     Copy(Vec<BatchRange>),
     /// From version 2 on, like all later calls. `Align` with each partition's encoded ancestry.
-    AlignHistories(Vec<((Address, Bytes), Bytes)>),
+    AlignHistories(Vec<MirroredLog>),
     /// Asks which positions of the primary's shards the mirror has applied in this term. Answered with `Applied`.
     Applied,
     /// The following chunks and users are no newer than this position of the primary's shard.
@@ -201,6 +201,14 @@ pub(crate) enum Response {
         resumed: Vec<(Address, Resumed)>,
         stalls: Vec<Stall>,
     },
+}
+
+/// A partition of a primary site, with its encoded lineage and ancestry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MirroredLog {
+    pub address: Address,
+    pub lineage: Bytes,
+    pub ancestry: Bytes,
 }
 
 /// A source partition of a copy, with its encoded ancestry.
@@ -318,6 +326,7 @@ record!(Offer {
 });
 record!(Compaction { lag_ms_min, lag_ms_max, tail_ms_max, tombstone_ms, dirty_permille_min });
 record!(Stall { address, why });
+record!(MirroredLog { address, lineage, ancestry });
 record!(SourceLog { address, ancestry, end });
 record!(Resumed { position, until, has_diverged });
 record!(Position { history, offset });

@@ -100,7 +100,11 @@ fn the_frames_of_version_2_keep_their_layout() {
     let ancestry = kernel::mirror::ancestry::Ancestry { starts: vec![position], epoch: model::LeaderEpoch(5) }.encode();
     let resumed = vec![(address, Resumed { position, until: Offset(6), has_diverged: true })];
     let frames = [
-        Frame::Call(Call::AlignHistories(vec![((address, Bytes::new()), ancestry.clone())])),
+        Frame::Call(Call::AlignHistories(vec![MirroredLog {
+            address,
+            lineage: Bytes::new(),
+            ancestry: ancestry.clone(),
+        }])),
         Frame::Call(Call::Applied),
         Frame::Call(Call::Position { shard: ShardId(7), position }),
         Frame::Call(Call::RolledBack),

@@ -141,7 +141,7 @@ impl QueueOps<'_> {
         owner.is_none_or(|owner| !absent(owner, log.namespace).may_topic(&log.name, Action::Write))
     }
 
-    fn is_denied(&self, namespace: NamespaceId, source: &Arc<str>, binding: &Binding) -> bool {
+    pub(in crate::shard) fn is_denied(&self, namespace: NamespaceId, source: &Arc<str>, binding: &Binding) -> bool {
         let Some(maker) = self.under_denials(namespace, binding.user.as_ref()) else { return false };
         let state = self.journal.state();
         let keys = self.converted_keys(&binding.arguments);
@@ -170,7 +170,7 @@ impl QueueOps<'_> {
     }
 
     /// Repeats the permission checks of declaring an exchange with an alternate, against its owner's deny rules.
-    fn is_alternate_denied(&self, namespace: NamespaceId, source: &Exchange) -> bool {
+    pub(in crate::shard) fn is_alternate_denied(&self, namespace: NamespaceId, source: &Exchange) -> bool {
         let Some(alternate) = &source.settings.alternate else { return false };
         self.under_denials(namespace, source.owner.as_ref()).is_some_and(|maker| {
             self.may_use_topic(&maker, &source.name, Action::Read).is_err()

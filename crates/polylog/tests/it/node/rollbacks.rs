@@ -148,22 +148,17 @@ impl Row {
 
     fn read(&self, site: &Node) -> String {
         let page = |path: &str| site.get(&format!("/v1/{path}?namespace={}", self.namespace)).1;
-        let path = match self.data {
-            Data::Topics => &format!("topics/{}/records", self.namespace),
-            Data::Queues => {
-                return letters(&String::from_iter((0..5).map(|at| page(&format!("queues/q/messages/{at}")))));
-            }
-            Data::Users => "permissions",
+        let messages = |path: &str| (0..6).filter_map(|at| letters(&page(&format!("{path}/{at}"))).pop()).collect();
+        match self.data {
+            Data::Topics => messages(&format!("topics/{}/records", self.namespace)),
+            Data::Queues => messages("queues/q/messages"),
+            Data::Users => letters(&page("permissions")),
             Data::Offsets => {
                 // A group stays listed for a while without its offsets.
                 let topic = format!("\"topic\":{:?}", self.namespace);
-                return "abxy"
-                    .chars()
-                    .filter(|letter| page(&format!("groups/word-{letter}")).contains(&topic))
-                    .collect();
+                "abxy".chars().filter(|letter| page(&format!("groups/word-{letter}")).contains(&topic)).collect()
             }
-        };
-        letters(&page(path))
+        }
     }
 
     #[track_caller]
@@ -276,7 +271,7 @@ fn go_back(end: End, way: Way) {
             (Way::Clone, End::Source, LinkKind::Copy) => {
                 row.write(&original, 'c');
                 row.link(&original, &sites[target]);
-                row.expect(&sites[target], "abcxy");
+                row.expect(&sites[target], "abxyc");
             }
             _ => {}
         }
@@ -337,7 +332,11 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
     let warns = |site: &Node, code: &str| get(site, "advice")["findings"].to_string().contains(code);
 
     all(&old, &["topic create t --config cleanup.policy=compact", "queue create deleted", "namespace create shop"]);
-    all(&old, &["topic create forgotten --namespace shop"]);
+    all(&old, &["topic create forgotten --namespace shop", "topic create gone", "exchange create unused"]);
+    all(&old, &["queue create bound", "exchange create kept"]);
+    call(&old, "POST /v1/exchanges/kept/bindings", json!({ "destination": "bound", "key": "unbound" }));
+    run(&old, "user create author --tag management", "secret");
+    all(&old, &["permission set author --configure .* --write .* --read .*"]);
     put(&old, "t", "account", "first");
     all(&old, &["trigger create idle --topic t --to queue:deleted", "trigger pause idle"]);
     let kafka = |site: &Node| {
@@ -363,6 +362,7 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
     all(&old, &["queue create copies", "trigger create late --topic fresh --to queue:copies", "exchange create both"]);
     all(&old, &["user create late --no-password", "permission set late --read .*"]);
     [("account", "older"), ("other", "1"), ("other", "2")].iter().for_each(|(key, value)| put(&old, "t", key, value));
+    all(&old, &["binding create kept bound -k denied --login author:secret"]);
     let mut device = MqttClient::connect(&old, "id=lamp durable");
     assert_eq!(device.ask("subscribe 1 lamp/set:1"), "suback 1 01");
     old.kill();
@@ -375,6 +375,8 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
     assert_eq!(get(&new, "triggers/idle")["backlog"], 0);
     put(&new, "t", "account", "newest");
     all(&new, &["trigger delete idle --yes", "queue delete deleted --yes", "exchange create both --type fanout"]);
+    all(&new, &["topic delete gone --yes", "exchange delete unused --yes", "queue delete bound --yes"]);
+    all(&new, &["queue create bound"]);
 
     let old = start(&dir.data(), None);
     assert!(readiness(&old).starts_with("waiting") && readiness(&new) == "ready\n");
@@ -384,10 +386,12 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
     let said = run(&old, "link orphans export", "");
     let (remark, export) = said.split_once('\n').unwrap();
     assert!(remark.contains("user late"), "{said}");
+    all(&new, &["rule add author --deny write --topic bound"]);
     // One request for each line shows that a key's later orphan replaces its earlier one.
     let said: String = export.lines().map(|line| run(&new, "link orphans republish -", line)).collect();
     assert!(said.contains("conflict: key account") && said.contains("conflict: exchange both"), "{said}");
-    assert_eq!(said.matches("conflict: ").count(), 2, "{said}");
+    assert_eq!(said.matches("conflict: ").count(), 3, "{said}");
+    assert!(said.contains("denies its author") && !get(&new, "bindings").to_string().contains("unbound"), "{said}");
     assert_eq!(records("t"), "account=first,account=newest,other=1,other=2,");
     assert_eq!(records("fresh"), "k=v,");
     for (path, text) in [
@@ -400,7 +404,9 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
         assert!(get(&new, path).to_string().contains(text), "{path}");
     }
     until(|| get(&new, "queues/copies")["ready"] == 1);
-    assert_eq!(["/v1/queues/deleted", "/v1/triggers/idle"].map(|path| new.get(path).0), [404; 2]);
+    for deleted in ["topics/gone", "exchanges/unused", "queues/deleted", "triggers/idle"] {
+        assert_eq!(new.get(&format!("/v1/{deleted}")).0, 404, "{deleted}");
+    }
     assert_eq!(MqttClient::connect(&new, "id=app").ask("publish lamp/set on qos=1 id=1"), "puback 1");
     assert!(MqttClient::connect(&new, "id=lamp durable").hear().starts_with("publish lamp/set on"));
     all(&old, &["link orphans discard --yes"]);

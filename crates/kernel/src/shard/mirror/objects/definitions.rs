@@ -20,6 +20,7 @@ use crate::format::v1::change::{Change, History, NamedDestination, QueueName};
 use crate::limits::footprint::Footprint;
 use crate::mirror::SiteRole;
 use crate::mirror::state::{Answer, Error, OrphanDefinition};
+use crate::routing::Binding;
 use crate::shard::coordinators::CoordinatorOps;
 use crate::tables::lineages::Key;
 use bytes::Bytes;
@@ -40,6 +41,10 @@ fn restored_id(id: TopicId) -> TopicId {
 
 fn require_same(is_same: bool) -> Result<(), Error> {
     if is_same { Ok(()) } else { Err(Error::Conflict("this site has another definition under that name".into())) }
+}
+
+fn require_allowed(is_allowed: bool) -> Result<(), Error> {
+    if is_allowed { Ok(()) } else { Err(Error::Conflict("a rule of this site denies its author".into())) }
 }
 
 impl Objects<'_> {
@@ -206,14 +211,21 @@ impl ReplicationOps<'_> {
             }
             Change::Routed(exchange) => match objects.state.routes.named(ctx.namespace, &exchange.name) {
                 Some(own) => require_same(own.settings == exchange.settings),
-                None => self.apply_change(ctx, Change::Routed(exchange)),
+                None => {
+                    require_allowed(!self.queues.with(self.journal).is_alternate_denied(ctx.namespace, &exchange))?;
+                    self.apply_change(ctx, Change::Routed(exchange))
+                }
             },
             Change::Queue(definition) => self.create_queue(ctx, definition.queue),
             Change::Bound(mut named) => {
                 if let NamedDestination::Log(id) = &mut named.destination {
                     *id = objects.local_topic(*id).unwrap_or(*id);
                 }
-                objects.ends(&named).ok_or_else(|| Error::Conflict("this site lacks an end of the binding".into()))?;
+                let (source, destination) = objects
+                    .ends(&named)
+                    .ok_or_else(|| Error::Conflict("this site lacks an end of the binding".into()))?;
+                let binding = Binding { source, destination, ..Binding::clone(&named.binding) };
+                require_allowed(!self.queues.with(self.journal).is_denied(ctx.namespace, &named.source, &binding))?;
                 self.apply_change(ctx, Change::Bound(named))
             }
             Change::KvPair { which, pair: KvPair { key, value: Some(value) }, account } => {
