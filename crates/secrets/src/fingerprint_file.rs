@@ -51,6 +51,6 @@ impl StoredFingerprint {
         let absolute = std::path::absolute(&self.key_file).map_err(failed)?;
         let key_file = self.key_file.strip_prefix(dir).unwrap_or(&absolute);
         let rest = format!("{} {}", base64::write(&self.hash), key_file.display());
-        private_file::write(&path, &format!("{:08x} {rest}", crc32c(rest.as_bytes())), true).map_err(failed)
+        private_file::write(&path, format!("{:08x} {rest}", crc32c(rest.as_bytes())), true).map_err(failed)
     }
 }

@@ -50,7 +50,7 @@ impl Restore {
         loop {
             let restored: RestoredTopic = parse(api.call(&format!("topic {topic:?}"), "POST", &path, Some(&body))?)?;
             if restored.remaining_records == 0 {
-                drop(progress);
+                progress.end();
                 return api.say("restored", &[restored.name]);
             }
             progress.show(|| format!("{} to copy", counted(restored.remaining_records, "record")));

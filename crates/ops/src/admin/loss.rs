@@ -54,7 +54,7 @@ impl AddAssign for Loss {
     fn add_assign(&mut self, other: Loss) {
         self.deleted = self.deleted.saturating_add(other.deleted);
         self.skipped = self.skipped.saturating_add(other.skipped);
-        self.upper_bound |= other.upper_bound;
+        self.upper_bound = self.upper_bound || other.upper_bound;
     }
 }
 

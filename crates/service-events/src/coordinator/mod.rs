@@ -281,7 +281,7 @@ impl StateStore for Events {
                 run.replay_ends.clear();
             }
         }
-        // Without the cursors of partition 0, the maintenance takes the topic for deleted, and deletes the trigger.
+        // Without the cursors of partition 0, the maintenance takes the topic for deleted, and stops the trigger.
         let cursors = definition.topic().map(|topic| store::cursors_pair(topic, 0, &Default::default()));
         let missing = cursors.filter(|cursors| !self.store.pairs.contains_key(&cursors.key));
         Ok([definition.pair(&id)].into_iter().chain(missing).collect())

@@ -55,7 +55,7 @@ fn a_full_queue_refuses_writers_only_if_the_author_of_its_binding_may_configure_
     add_ann(&node);
     let mut ann = AmqpClient::open(node.amqp(), "ann", "secret").0;
     ann.ask(1, ChannelOpen::default());
-    let [queue, exchange, routing_key] = ["q", "t", "#"].map(|text| text.try_into().unwrap());
+    let [queue, exchange, routing_key] = ["q", "t", "#"].map(Into::into);
     ann.ask(1, QueueBind { queue, exchange, routing_key, ..QueueBind::default() });
     assert!(is_accepted(&node, "POST /queues/q x"));
 
@@ -90,7 +90,7 @@ fn a_reader_cannot_widen_the_refusal_of_an_administrators_binding() {
     let mut ann = AmqpClient::open(node.amqp(), "ann", "secret").0;
     ann.ask(1, ChannelOpen::default());
     for source in ["x", "t"] {
-        let [queue, exchange, routing_key] = ["q", source, "#"].map(|text| text.try_into().unwrap());
+        let [queue, exchange, routing_key] = ["q", source, "#"].map(Into::into);
         ann.ask(1, QueueBind { queue, exchange, routing_key, ..QueueBind::default() });
         assert!(is_accepted(&node, "POST /topics/t x"), "bound to {source}");
     }
