@@ -380,6 +380,10 @@ fn a_failback_knows_every_kind() {
     run(&other, "link wait dr", "");
     let said = run(&home, "link orphans export", "");
     let orphans: String = said.split_inclusive('\n').filter(|line| line.starts_with('{')).collect();
+    // The export asks for this step, because a definition returns only to an owner who exists.
+    assert!(said.contains("user ann"), "{said}");
+    run(&other, "user create ann --no-password", "");
+    step(&other, r#"PUT permissions/ann {"configure":".*","write":".*","read":".*"}"#).unwrap();
     // The conflicts, such as SQL's jobs, may fail the command.
     println!("{:?}", try_run(&other, "link orphans republish -", &orphans));
     expect(&other, "a failback", |kind| stays_if(kind.answers().failback));
