@@ -281,6 +281,20 @@ pub fn acknowledge(error: &LeaseError) -> Refusal {
     }
 }
 
+/// The acknowledged records of one partition.
+///
+/// Locks can end while a rejected record waits for a slow read, after the records before it have counted.
+/// INVALID_RECORD_STATE would then tell the consumer that all of them come again.
+pub fn receipts(results: &[Result<(), ReceiptError>]) -> Result<(), Refusal> {
+    match results.iter().find_map(|result| result.err()) {
+        None => Ok(()),
+        Some(_) if results.iter().any(Result::is_ok) => {
+            Err(Refusal::new(ErrorCode::KafkaStorageError, "The storage was slow, and only some records have counted."))
+        }
+        Some(error) => Err(receipt(error)),
+    }
+}
+
 /// One acknowledged record.
 pub fn receipt(error: ReceiptError) -> Refusal {
     match error {
@@ -543,5 +557,12 @@ mod tests {
         for (error, number) in batches {
             assert_eq!(batch(&error).number(), number, "{error:?}");
         }
+    }
+
+    #[test]
+    fn only_acknowledgements_without_any_effect_are_reported_as_ended_locks() {
+        let code = |first| receipts(&[first, Err(ReceiptError::Stale)]).err().map(|refusal| refusal.code);
+        assert_eq!(code(Err(ReceiptError::Stale)), Some(ErrorCode::InvalidRecordState));
+        assert_eq!(code(Ok(())), Some(ErrorCode::KafkaStorageError));
     }
 }

@@ -4,6 +4,7 @@
 //! Owns: the kernel's resolution for each verdict. Must not know: polls, or the form of a response.
 //!
 //! Invariant: each partition's acknowledgements travel in one whole `Resolve`, so all of them count or none.
+//! [`errors::receipts`] names the one exception.
 
 use crate::config::group::DEAD_LETTER_TOPIC;
 use crate::coordinator::messages::{Answer, Ask, NamedGroup};
@@ -246,7 +247,7 @@ impl Acknowledging {
     pub async fn finish(mut self, task: &Task, session: &mut ShareSession) -> Results {
         for (key, found, asked) in self.asked {
             let result = match asked.await {
-                Reply::Resolved(Ok(all)) => all.into_iter().try_for_each(|one| one).map_err(errors::receipt),
+                Reply::Resolved(Ok(all)) => errors::receipts(&all),
                 Reply::Resolved(Err(error)) => Err(errors::acknowledge(&error)),
                 _ => Err(Refusal::new(ErrorCode::UnknownServerError, "")),
             };
