@@ -117,12 +117,15 @@ fn no_way_to_read_opens_a_copy_to_a_user_who_is_denied_its_source() {
         }
     }
     for (_, name) in COPIES.into_iter().filter(|(kind, _)| *kind == "topic") {
-        let outcomes = ["ann", "bob"].map(|user| {
+        let [mut ann, mut bob] = ["ann", "bob"].map(|user| {
             let mut client = MqttClient::connect(&node, &mqtt_login(user));
             client.ask(&format!("subscribe 1 {name}/#:0"));
-            Client::connect(node.kafka).produce(name, &[b"record"]);
-            client.ask(&format!("publish {name} mark")).ends_with("record")
+            client
         });
+        Client::connect(node.kafka).produce(name, &[b"record"]);
+        // A record from the other shard arrives after its acknowledgement, so an earlier mark could overtake it.
+        let to_bob = bob.hear();
+        let outcomes = [ann.ask(&format!("publish {name} mark")), to_bob].map(|packet| packet.ends_with("record"));
         if outcomes != [false, true] {
             wrong.push(format!("mqtt subscribe to {name}: {outcomes:?}"));
         }
