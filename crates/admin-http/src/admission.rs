@@ -150,6 +150,13 @@ impl Admission {
         }
     }
 
+    /// Evicts as a full listener would, once every connection has had its grace.
+    #[cfg(test)]
+    pub fn evict_after_grace(&self) {
+        self.connections.iter().filter_map(Weak::upgrade).for_each(|it| it.state.lock().since -= GRACE);
+        self.evict();
+    }
+
     /// `None` while all connections of the largest owner are within their grace.
     fn choose_victim(&self) -> Option<Arc<Connection>> {
         let candidates = self.connections.iter().filter_map(Weak::upgrade).filter_map(|connection| {

@@ -251,3 +251,30 @@ impl AsyncWrite for BoundedStream {
         if self.is_expired(context) { Poll::Ready(Ok(())) } else { linger::poll_close(&mut self.stream, context) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+    use tokio::io::AsyncReadExt;
+
+    #[tokio::test]
+    async fn eviction_ends_an_idle_connection_and_spares_an_older_one_with_a_handler() {
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = Acceptor::new(socket, "http", node::settings::Proxies::default());
+        let address = socket.local_addr().unwrap();
+        let mut listener =
+            BoundedListener::new(Source::Socket(socket), Arc::new(Metrics::default()), Budget::new("test", usize::MAX));
+        let _peers = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
+        let (mut busy, _) = listener.accept().await;
+        let (mut silent, _) = listener.accept().await;
+        let connection = busy.client.connection.clone();
+        let handler = async {
+            listener.admission.evict_after_grace();
+            assert!(silent.client.connection.state.lock().deadline.unwrap() <= Instant::now());
+            assert_eq!(silent.read_u8().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            assert!(!poll_fn(|context| Poll::Ready(busy.is_expired(context))).await);
+        };
+        assert_eq!(connection.serve(handler).await, Some(()));
+    }
+}
