@@ -19,6 +19,7 @@ use crate::fetch_session::FetchState;
 use crate::login::{Login, Phase};
 use crate::output::Output;
 use crate::share_session::ShareSession;
+use crate::verbs::produce::ROUND_BATCHES_MAX;
 use crate::verbs::{self, Cx, Outcome, Request, Running, Started, fetch, task};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Encoded, Format, Text};
@@ -470,7 +471,11 @@ impl Session {
             return self.close(format!("{key:?}: the memory for sessions is full (memory.session_bytes_max)"));
         }
         let publish_count = if key == ApiKey::Produce { request.named() } else { 0 };
-        let publish_bytes = publish_count.saturating_sub(FREE_PUBLISH_COUNT) * PUBLISH_BYTES;
+        let publish_bytes = match publish_count {
+            ..=ROUND_BATCHES_MAX => publish_count.saturating_sub(FREE_PUBLISH_COUNT) * PUBLISH_BYTES,
+            // The batches of later rounds wait in the request, where no shard's admission counts them.
+            _ => ROUND_BATCHES_MAX * PUBLISH_BYTES + publish_count * ITEM_BYTES + bytes,
+        };
         self.publish_bytes += publish_bytes;
         self.queue_bytes += bytes;
         self.queue.push_back(Queued {

@@ -2,8 +2,9 @@
 //! Produce: error codes and offsets in every version.
 
 use super::client::{Client, WALL_MS, batch_of, produce_request, text};
+use crate::verbs::produce::ROUND_BATCHES_MAX;
 use bytes::Bytes;
-use contract::Session;
+use contract::{Session, Stream};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
@@ -51,6 +52,29 @@ fn batches_are_taken_in_every_version_and_answered_with_their_offset() {
         assert_eq!(answer.log_start_offset, if version >= 5 { 40 } else { -1 });
         assert_eq!(only(client.call(version, &request)).base_offset, 43);
     }
+}
+
+#[test]
+fn a_wide_request_is_sent_in_rounds_and_keeps_its_place_before_the_next_request() {
+    let mut client = Client::with_topic("t", 1);
+    let single = produce_request("t", 0, -1, Some(batch_of(&["a"])));
+    let batches = |name: &str, count| {
+        let mut topic = produce_request(name, 0, -1, Some(batch_of(&["a"]))).topic_data.remove(0);
+        topic.partition_data = vec![topic.partition_data[0].clone(); count];
+        topic
+    };
+    let topics = vec![batches("t", ROUND_BATCHES_MAX + 1), batches("unknown", 2), batches("t", 0), batches("t", 3)];
+    client.write(9, 9, &single.clone().with_topic_data(topics));
+    client.write(9, 9, &single);
+    client.session.handle_input(client.now, &client.kernel.catalog(), &mut client.input);
+    let round: Vec<_> = std::iter::from_fn(|| client.session.poll_command()).collect();
+    assert_eq!(round.len(), ROUND_BATCHES_MAX);
+    round.into_iter().for_each(|submission| client.kernel.submit(client.now, submission));
+    client.run();
+    let topics = std::iter::from_fn(|| client.receive::<ProduceRequest>(9)).flat_map(|(_, answer)| answer.responses);
+    let offsets: Vec<i64> = topics.flat_map(|topic| topic.partition_responses).map(|it| it.base_offset).collect();
+    let end = ROUND_BATCHES_MAX as i64 + 1;
+    assert_eq!(offsets, (0..end).chain([-1, -1]).chain(end..end + 4).collect::<Vec<_>>());
 }
 
 #[test]

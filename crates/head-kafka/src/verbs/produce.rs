@@ -25,10 +25,21 @@ use kernel::auth::Action;
 use kernel::{Command, limits::overload};
 use model::batch::{self, Header};
 use std::sync::Arc;
+use std::vec;
+
+/// A wider request sends its batches in rounds of this many. A command takes about a kilobyte in the queues between
+/// the session and the shard, so a request for 100,000 partitions would otherwise need six times its own size.
+pub const ROUND_BATCHES_MAX: usize = 4096;
 
 /// A Produce request in flight.
 pub struct Running {
     acks: i16,
+    transactional_id: Option<Arc<str>>,
+    /// The error of every batch, if the request as a whole is refused.
+    refused: Option<ErrorCode>,
+    /// The topics that the response does not have yet, and the unsent batches of the response's last topic.
+    unsent_topics: vec::IntoIter<TopicProduceData>,
+    unsent_partitions: vec::IntoIter<PartitionProduceData>,
     response: ProduceResponse,
     sent: PendingReplies<ResponseSlot>,
     /// The remaining decompression budget, out of `map::INFLATED_HERE_MAX`.
@@ -48,34 +59,27 @@ struct ResponseSlot {
 }
 
 pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Started<Running> {
+    let transactional_id: Option<Arc<str>> = request.transactional_id.as_ref().map(|id| id.as_str().into());
+    let may_write = || transactional_id.as_ref().is_some_and(|id| map::may_transaction(cx.who, id, Action::Write));
+    let refused = if has_transactional_batch(&request) && !may_write() {
+        Some(ErrorCode::TransactionalIdAuthorizationFailed)
+    } else {
+        (!matches!(request.acks, -1..=1)).then_some(ErrorCode::InvalidRequiredAcks)
+    };
     let responses = Vec::with_capacity(request.topic_data.len());
     let mut running = Running {
         acks: request.acks,
+        transactional_id,
+        refused,
         response: ProduceResponse { responses, throttle_time_ms: 0, node_endpoints: None },
         sent: PendingReplies::with_capacity(request.topic_data.iter().map(|it| it.partition_data.len()).sum()),
+        unsent_topics: request.topic_data.into_iter(),
+        unsent_partitions: vec::IntoIter::default(),
         inflated_left: map::INFLATED_HERE_MAX,
         holds_back: false,
         must_reconnect: false,
     };
-    let name: Option<Arc<str>> = request.transactional_id.as_ref().map(|id| id.as_str().into());
-    let may_write = || name.as_ref().is_some_and(|name| map::may_transaction(cx.who, name, Action::Write));
-    let refused = if has_transactional_batch(&request) && !may_write() {
-        Some(ErrorCode::TransactionalIdAuthorizationFailed)
-    } else {
-        (!matches!(running.acks, -1..=1)).then_some(ErrorCode::InvalidRequiredAcks)
-    };
-    for topic in request.topic_data {
-        let partition_responses = match refused {
-            None => running.send(cx, &topic, name.as_ref()),
-            Some(code) => {
-                let refuse = |index| map::unpublished(index, Refusal::new(code, ""));
-                topic.partition_data.iter().map(|partition| refuse(partition.index)).collect()
-            }
-        };
-        let response = TopicProduceResponse { name: topic.name, topic_id: topic.topic_id, partition_responses };
-        running.response.responses.push(response);
-    }
-    match running.finished(cx) {
+    match running.advance(cx) {
         None => Started::Running(running),
         Some(outcome) => Started::Done(outcome),
     }
@@ -88,26 +92,45 @@ fn has_transactional_batch(request: &ProduceRequest) -> bool {
 }
 
 impl Running {
-    /// True if the shard must first scan a batch of this request for records without a key, which a compacted topic
-    /// refuses. The scan runs in the background, so later requests must wait, or their batches could overtake this one.
+    /// True if later requests must wait, because their batches could overtake a batch of this request. Either a round
+    /// is still to be sent, or the shard scans a batch in the background for records without a key, which a compacted
+    /// topic refuses.
     pub fn holds_back(&self) -> bool {
-        self.holds_back
+        self.holds_back || self.unsent_partitions.len() > 0 || self.unsent_topics.len() > 0
     }
 
-    fn send(
-        &mut self,
-        cx: &mut Cx<'_>,
-        topic: &TopicProduceData,
-        transactional_id: Option<&Arc<str>>,
-    ) -> Vec<PartitionProduceResponse> {
-        let found = if cx.format.version >= 13 {
-            map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Write)
-        } else {
-            map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Write)
+    /// Sends the next round once the last round has all its replies. Returns the outcome after the last reply.
+    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+        if !self.sent.all_replied() {
+            return None;
+        }
+        while self.sent.replies_left() < ROUND_BATCHES_MAX {
+            if self.unsent_partitions.len() == 0 {
+                let Some(TopicProduceData { name, topic_id, partition_data }) = self.unsent_topics.next() else {
+                    break;
+                };
+                let partition_responses = Vec::with_capacity(partition_data.len());
+                self.response.responses.push(TopicProduceResponse { name, topic_id, partition_responses });
+                self.unsent_partitions = partition_data.into_iter();
+            }
+            self.send(cx);
+        }
+        self.sent.all_replied().then(|| self.outcome(cx))
+    }
+
+    /// Sends or refuses the batches of the response's last topic, until the round is full.
+    fn send(&mut self, cx: &mut Cx<'_>) {
+        let Some(mut topic) = self.response.responses.pop() else { return };
+        let found = match self.refused {
+            Some(code) => Err(code),
+            None if cx.format.version >= 13 => map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Write),
+            None => map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Write),
         };
         let topic_at = self.response.responses.len() as u32;
-        let mut responses = Vec::with_capacity(topic.partition_data.len());
-        for partition in &topic.partition_data {
+        let responses = &mut topic.partition_responses;
+        while self.sent.replies_left() < ROUND_BATCHES_MAX
+            && let Some(partition) = &self.unsent_partitions.next()
+        {
             let publishing = found.and_then(|topic| Ok((topic, map::place(cx.catalog, topic, partition.index)?)));
             if let Some(refused) = publishing.ok().and_then(|(_, place)| self.redirect(cx, &place, partition)) {
                 responses.push(refused);
@@ -119,6 +142,7 @@ impl Running {
                     // A producer without acknowledgements would not learn of a refusal, so its batch always waits.
                     let wait_ms = overload::wait_ms(&topic.settings.stored).filter(|_| self.acks != 0);
                     let records = partition.records.as_ref();
+                    let transactional_id = self.transactional_id.as_ref();
                     let left = &mut self.inflated_left;
                     let left_before = *left;
                     let prepared =
@@ -149,7 +173,7 @@ impl Running {
                 Err(refusal) => responses.push(map::unpublished(partition.index, refusal)),
             }
         }
-        responses
+        self.response.responses.push(topic);
     }
 
     /// Refuses a batch that belongs to this broker's successor, or that could overtake such a batch.
@@ -195,24 +219,21 @@ impl Running {
         *response = answer;
         let throttle_time_ms = i32::try_from(retry_after_ms).unwrap_or(i32::MAX);
         self.response.throttle_time_ms = self.response.throttle_time_ms.max(throttle_time_ms);
-        self.finished(cx)
+        self.advance(cx)
     }
 
-    fn finished(&self, cx: &Cx<'_>) -> Option<Outcome> {
-        if !self.sent.all_replied() {
-            return None;
-        }
+    fn outcome(&self, cx: &Cx<'_>) -> Outcome {
         if self.must_reconnect {
-            return Some(Outcome::Close("a partition's leader changed again after a redirected batch".to_owned()));
+            return Outcome::Close("a partition's leader changed again after a redirected batch".to_owned());
         }
         let partitions = self.response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let error_code = first_error(partitions.map(|partition| partition.error_code));
         if self.acks != 0 {
-            return Some(cx.answer(&self.response, error_code));
+            return cx.answer(&self.response, error_code);
         }
         if error_code == 0 {
-            return Some(Outcome::Silent);
+            return Outcome::Silent;
         }
-        Some(Outcome::Close(format!("a batch sent with acks 0 was refused with error {error_code}")))
+        Outcome::Close(format!("a batch sent with acks 0 was refused with error {error_code}"))
     }
 }

@@ -34,6 +34,10 @@ impl<P> PendingReplies<P> {
         Some(place)
     }
 
+    pub fn replies_left(&self) -> usize {
+        self.replies_left
+    }
+
     /// Whether no reply is outstanding.
     pub fn all_replied(&self) -> bool {
         self.replies_left == 0

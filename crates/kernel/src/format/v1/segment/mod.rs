@@ -637,6 +637,9 @@ impl SegmentWriter {
         self.index.file_bytes = self.pos + footer.len() as u64;
         self.staged.extend_from_slice(&footer);
         self.flush();
+        // The index stays in memory for as long as the segment lives.
+        self.index.runs.shrink_to_fit();
+        self.index.blocks.shrink_to_fit();
         (self.parts, self.index)
     }
 
