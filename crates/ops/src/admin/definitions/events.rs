@@ -46,7 +46,7 @@ pub static WEBHOOKS: Section = Section {
         secrets: &["secret", "headers", "full_url"],
         ..Shape::NAMED
     },
-    check: |it| match public_url(it.text("url")) {
+    check: |it| match rows::shown_url(it.text("url")) {
         shown if shown == it.text("url") => Section::parses::<NewWebhook>(it),
         shown => Err(AdminError::invalid(format!("write the url as {shown}, and give full_url as a secret"))),
     },
@@ -75,17 +75,6 @@ impl Admin {
         walk_webhooks(&scope, |it| add(Kind::Webhook, &it.webhook.name)).await?;
         Ok(names)
     }
-}
-
-/// Also hides the long segments of the path, where Slack, Teams and Discord keep their tokens.
-fn public_url(url: &str) -> String {
-    const TOKEN_BYTES_MIN: usize = 20;
-    let shown = rows::shown_url(url);
-    let (start, query) = shown.split_at(shown.find('?').unwrap_or(shown.len()));
-    // The scheme, the empty text between two slashes, and the host come before the path.
-    let parts =
-        start.split('/').enumerate().map(|(at, part)| if at > 2 && part.len() >= TOKEN_BYTES_MIN { "…" } else { part });
-    parts.collect::<Vec<_>>().join("/") + query
 }
 
 fn with_status(mut row: Value, owner: &Owner, pause: Option<&Pause>) -> Value {
@@ -119,7 +108,6 @@ async fn webhooks(admin: &Admin, namespace: &str) -> Result<Vec<Found>> {
         let status = found.status.clone();
         let shown = rows::webhook(found, None, None);
         let mut row = picked(&shown, &fields);
-        row["url"] = public_url(&shown.url).into();
         row["header_names"] = json!(lowercase(&shown.headers));
         all.push(Found::declared(with_status(row, &status.owner, status.pause.as_ref())));
     };
@@ -133,7 +121,7 @@ async fn put_webhook(object: &Object) -> Result<Option<&'static str>> {
         webhook.url = None;
     } else if object.text("url").contains('…') {
         let url: String = object.required_secret("full_url")?;
-        if public_url(&url) != object.text("url") {
+        if rows::shown_url(&url) != object.text("url") {
             return Err(AdminError::invalid("the secret full_url does not fit the url"));
         }
         webhook.url = Some(url);

@@ -204,14 +204,16 @@ pub fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Dep
     }
 }
 
-/// Hides the parts of a URL in which services expect a token.
+/// Hides the parts of a URL in which services expect a token: the password, the query, and the long segments of the
+/// path, which Slack, Teams and Discord use.
 pub fn shown_url(url: &str) -> String {
+    const TOKEN_BYTES_MIN: usize = 20;
     let (start, query) = url.split_once(['?', '#']).map_or((url, ""), |(start, _)| (start, "?…"));
-    let (scheme, rest) = start.split_once("://").unwrap_or(("", start));
-    match rest[..rest.find('/').unwrap_or(rest.len())].rfind('@') {
-        Some(at) => format!("{scheme}://…{}{query}", &rest[at..]),
-        None => format!("{start}{query}"),
-    }
+    let (scheme, rest) = start.split_at(start.find("://").map_or(0, |at| at + "://".len()));
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (login, host) = authority.rfind('@').map_or(("", authority), |at| ("…", &authority[at..]));
+    let segments: Vec<_> = path.split('/').map(|part| if part.len() < TOKEN_BYTES_MIN { part } else { "…" }).collect();
+    format!("{scheme}{login}{host}{}{query}", segments.join("/"))
 }
 
 #[cfg(test)]
@@ -221,5 +223,9 @@ mod tests {
         let urls = ["https://a.test/in/@b", "https://ann:p@ss@a.test:1/in?token=t", "http://a.test?u=a@b"];
         let shown = ["https://a.test/in/@b", "https://…@a.test:1/in?…", "http://a.test?…"];
         assert_eq!(urls.map(super::shown_url), shown);
+        assert_eq!(
+            super::shown_url("https://a.test/services/T01/aB3dE6gH9jK2mN5pQ8sT1vW4"),
+            "https://a.test/services/T01/…"
+        );
     }
 }
