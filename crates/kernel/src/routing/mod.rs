@@ -281,9 +281,12 @@ impl Router {
 
     /// The topics that have a binding to `destination`.
     pub fn sources(&self, destination: Destination) -> Vec<TopicId> {
+        self.source_ids(destination).copied().collect()
+    }
+
+    fn source_ids(&self, destination: Destination) -> impl Iterator<Item = &TopicId> {
         let from = (destination, TopicId([0; 16]));
-        let known = self.into.range(from..).take_while(|((to, _), _)| *to == destination);
-        known.map(|((_, source), _)| *source).collect()
+        self.into.range(from..).take_while(move |((to, _), _)| *to == destination).map(|((_, source), _)| source)
     }
 
     /// The bindings that lead to a destination, by source, then key.
@@ -293,10 +296,8 @@ impl Router {
 
     /// Like [`Router::leading_to`], for a caller that may stop early.
     pub(crate) fn bindings_to(&self, destination: Destination) -> impl Iterator<Item = &Arc<Binding>> {
-        self.into
-            .range((destination, TopicId([0; 16]))..)
-            .take_while(move |((to, _), _)| *to == destination)
-            .filter_map(|((_, source), _)| self.topics.get(source))
+        self.source_ids(destination)
+            .filter_map(|source| self.topics.get(source))
             .flat_map(move |binding_table| binding_table.bindings_to(destination))
     }
 

@@ -323,7 +323,7 @@ impl MirrorOps<'_> {
         }
         let wanted = DeclareTopic { topic: id, name: name.clone(), partition_count, settings, validate_only: false };
         check_log_capacity(self.journal, self.journal.has_capacity())?;
-        let has_former_name = Label::of(&kept.name).is_some_and(|label| *label.name == *name);
+        let has_former_name = former == Some(&*name);
         let mut offsets = self.journal.kept_offsets(id);
         offsets.retain(|offset| has_former_name || !offset.needs_name);
         self.journal.begin_group(0);

@@ -115,6 +115,9 @@ impl TransactionOps<'_> {
     }
 
     /// Aborts a transaction in which two different batches have claimed one sequence number, and bumps the epoch.
+    ///
+    /// A full log leaves the transaction to its timeout. That is safe, because the second batch is refused as fenced: a
+    /// live sender of that batch does not commit, and otherwise the stored batch is the live one.
     pub(in crate::shard) fn abort_ambiguous(&mut self, producer: ProducerIdAndEpoch) {
         let Some((name, metadata)) = self.transaction_table().with_id(producer.id) else { return };
         let is_open = metadata.producer == producer && metadata.status == Status::Open;
