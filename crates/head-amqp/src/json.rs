@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Converts between AMQP field tables and JSON.
 //!
-//! Types that JSON lacks map to the nearest type: timestamps to seconds, binary strings to base64. JSON integers become
-//! signed 64-bit values, as in RabbitMQ's API.
+//! For people, types that JSON lacks map to the nearest type: timestamps to seconds, binary strings to base64. The
+//! arguments of a declaration must come back as they were, or an imported binding would match nothing. They name such a
+//! type in an object with one field, as in `{"$timestamp": 5}`.
+//! JSON integers become signed 64-bit values, as in RabbitMQ's API.
 
 use crate::wire::{Array, Table, TableWriter, Value};
 use bytes::Bytes;
@@ -27,10 +29,39 @@ fn value_to_json(value: Value) -> serde_json::Value {
         Value::Array(array) => array.iter().map(value_to_json).collect(),
         Value::F32(value) => json!(value),
         Value::F64(value) => json!(value),
-        other => match other.as_integer() {
-            Some(number) => number.into(),
-            None => format!("{other:?}").into(),
-        },
+        Value::Binary(bytes) => base64::write(&bytes).into(),
+        Value::Timestamp(seconds) => seconds.into(),
+        Value::Decimal { scale, value } => json!(f64::from(value) / 10f64.powi(scale.into())),
+        integer => integer.as_integer().into(),
+    }
+}
+
+/// Converts a table to fields from which [`from_json`] makes equal values.
+pub fn typed_fields(table: &Table) -> Map<String, serde_json::Value> {
+    table.iter().map(|(name, value)| (name.to_string(), typed_to_json(value))).collect()
+}
+
+fn typed_to_json(value: Value) -> serde_json::Value {
+    match value {
+        Value::Table(table) => typed_fields(&table).into(),
+        Value::Array(array) => array.iter().map(typed_to_json).collect(),
+        Value::String(bytes) if std::str::from_utf8(&bytes).is_err() => json!({ "$string": base64::write(&bytes) }),
+        Value::Binary(bytes) => json!({ "$binary": base64::write(&bytes) }),
+        Value::Timestamp(seconds) => json!({ "$timestamp": seconds }),
+        Value::Decimal { scale, value } => json!({ "$decimal": [scale, value] }),
+        other => value_to_json(other),
+    }
+}
+
+fn typed_from_json(fields: &Map<String, serde_json::Value>) -> Option<Value> {
+    let (name, value) = fields.iter().next().filter(|_| fields.len() == 1)?;
+    let bytes = || base64::read(value.as_str()?).map(Bytes::from);
+    match name.as_str() {
+        "$string" => bytes().map(Value::String),
+        "$binary" => bytes().map(Value::Binary),
+        "$timestamp" => value.as_u64().map(Value::Timestamp),
+        "$decimal" => serde_json::from_value(value.clone()).ok().map(|(scale, value)| Value::Decimal { scale, value }),
+        _ => None,
     }
 }
 
@@ -54,7 +85,7 @@ fn value_from_json(value: &serde_json::Value) -> Value {
         },
         serde_json::Value::String(text) => Value::String(Bytes::copy_from_slice(text.as_bytes())),
         serde_json::Value::Array(values) => Value::Array(array(values)),
-        serde_json::Value::Object(fields) => Value::Table(from_json(fields)),
+        serde_json::Value::Object(fields) => typed_from_json(fields).unwrap_or_else(|| Value::Table(from_json(fields))),
     }
 }
 
@@ -74,5 +105,20 @@ mod tests {
         assert_eq!(to_json(&from_json(written.as_object().unwrap())), written);
         let bytes = TableWriter::new().field("b", &Value::String(Bytes::from_static(b"\xff\x00"))).table();
         assert_eq!(to_json(&bytes), json!({ "b": "/wA=" }));
+    }
+
+    #[test]
+    fn arguments_keep_the_types_that_json_lacks() {
+        let bytes = Bytes::from_static(b"\xff\x00");
+        for (value, shown) in [
+            (Value::String(bytes.clone()), json!("/wA=")),
+            (Value::Binary(bytes), json!("/wA=")),
+            (Value::Timestamp(5), json!(5)),
+            (Value::Decimal { scale: 1, value: 25 }, json!(2.5)),
+        ] {
+            let table = TableWriter::new().field("a", &value).table();
+            assert_eq!(from_json(&typed_fields(&table)).as_bytes(), table.as_bytes());
+            assert_eq!(to_json(&table)["a"], shown);
+        }
     }
 }

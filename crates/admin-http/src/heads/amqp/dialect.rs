@@ -95,7 +95,7 @@ impl QueueDialect for AmqpDialect {
     }
 
     fn decode_arguments(&self, stored: &Bytes) -> Fields {
-        fields(&Table::new(stored.clone()).unwrap_or_default())
+        json::typed_fields(&Table::new(stored.clone()).unwrap_or_default())
     }
 
     fn encode_message(&self, scope: &Scope, envelope: Envelope) -> Result<Route> {
@@ -257,14 +257,10 @@ fn checked_table(encoded: Bytes) -> Result<Table> {
     Table::new(within_a_frame(encoded)?).map_err(|cause| AdminError::invalid(format!("invalid arguments: {cause:?}")))
 }
 
-fn fields(table: &Table) -> Fields {
-    if let Value::Object(fields) = json::to_json(table) { fields } else { Fields::new() }
-}
-
 fn declaration(type_name: &str, arguments: &Table, applied: Applied<'_>) -> Declaration {
     let [regular, operator] = [applied.policy, applied.operators].map(|policy| Some(policy?.name.to_string()));
-    let policies = AppliedPolicies { regular, operator, definition: fields(&applied.definition()) };
-    Declaration { type_name: type_name.to_owned(), arguments: fields(arguments), policies }
+    let policies = AppliedPolicies { regular, operator, definition: json::typed_fields(&applied.definition()) };
+    Declaration { type_name: type_name.to_owned(), arguments: json::typed_fields(arguments), policies }
 }
 
 /// Reads properties under the specification's names. Tools send numbers with and without quotes.
