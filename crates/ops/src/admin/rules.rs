@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Stands for all users.
-const ALL_USERS: &str = "*";
+pub(super) const ALL_USERS: &str = "*";
 
 /// A rule, or a part of a permission in the words of rules.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

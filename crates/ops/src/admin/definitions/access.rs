@@ -8,7 +8,7 @@ use super::{Effect, Found, Level, Object, Role, Section, Shape, picked, without}
 use crate::admin::limits::{QuotaChange, no_limits};
 use crate::admin::namespaces::NamespaceChange;
 use crate::admin::permissions::{NewKeyPermission, NewPermission};
-use crate::admin::rules::{NewRule, Rule};
+use crate::admin::rules::{ALL_USERS, NewRule, Rule};
 use crate::admin::users::UserChange;
 use crate::admin::{Admin, AdminError, Query, Result};
 use kernel::auth::access::{is_administrator, is_disabled};
@@ -81,7 +81,11 @@ pub static RULES: Section = Section {
     },
     list: pending!(|admin, namespace| {
         let stored = admin.rules(Some(namespace), None, &Query::all())?.rows.into_iter().filter(|rule| rule.stored);
-        let role = |rule: &Rule| if rule.effect == "allow" { role_of(admin, &rule.user) } else { Role::Declared };
+        let role = |rule: &Rule| match rule.user.as_str() {
+            user if rule.effect == "allow" => role_of(admin, user),
+            user if user == ALL_USERS || admin.account(user).is_ok() => Role::Declared,
+            _ => Role::Protected("it may stop the delayed messages and routes of a deleted user"),
+        };
         Ok(stored.map(|rule| Found { role: role(&rule), row: picked(&rule, RULE_FIELDS) }).collect())
     }),
     compare: Section::safe,

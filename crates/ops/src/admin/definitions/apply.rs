@@ -7,11 +7,13 @@
 //! Invariants:
 //! - A file with an unknown field changes nothing.
 //! - Nothing is deleted or shortened without `prune`, and nothing is deleted after any failure.
+//! - Each change is judged again just before it runs, because two harmless changes can cost messages together.
 //! - A failure among namespaces, users and their rights ends the run, so no grant arrives without its restrictions.
 //! - The broker keeps no state of a run. The same request continues an interrupted run.
 
 use super::{
-    Effect, INITIAL, Level, MARK, NAMESPACE, OWNER, Object, Role, Section, SectionOf, VERSION, fields, without,
+    Effect, INITIAL, Level, MARK, NAMESPACE, OWNER, Object, Reference, Role, Section, SectionOf, VERSION, fields,
+    without,
 };
 use crate::admin::error::optional;
 use crate::admin::kinds::Kind;
@@ -28,6 +30,9 @@ use std::mem::discriminant;
 
 /// This many changes of a concurrent kind run at once. The others wait.
 const CONCURRENT_MAX: usize = 64;
+
+/// Refuses a row that names an owner, because the file's author expects that owner's rights to limit the change.
+const OTHER_OWNER: &str = "the object has another owner than the file names";
 
 /// Brings the broker in line with a file of definitions.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -108,8 +113,7 @@ struct File {
     lists: Vec<List>,
     /// A prune stays within the namespaces that the file mentions.
     namespaces: BTreeSet<String>,
-    /// The namespace and the name of everything that a row refers to. Users and namespaces have no namespace.
-    references: BTreeSet<(String, String)>,
+    references: BTreeSet<Reference>,
 }
 
 struct List {
@@ -121,6 +125,8 @@ struct List {
 struct Step {
     object: Object,
     change: DefinitionChange,
+    /// The step's part of the question.
+    loss: Loss,
 }
 
 #[derive(Default)]
@@ -224,23 +230,14 @@ impl File {
     }
 
     fn add_references(&mut self, object: &Object) {
-        let Object { row, namespace, .. } = object;
+        let namespace = &object.namespace;
         self.namespaces.insert(if object.kind == Kind::Namespace { object.name() } else { namespace }.to_owned());
         self.references.insert((String::new(), namespace.clone()));
-        if matches!(object.kind, Kind::Permission | Kind::KeyPermission) {
-            self.references.insert((String::new(), object.text("user").to_owned()));
-            return;
-        }
-        let targets = row["targets"].as_array().into_iter().flatten().flat_map(fields).map(|(_, name)| name);
-        let ends = ["source", "destination", "topic", "reply_topic"].map(|field| &row[field]);
-        let names = targets.chain(ends).chain(row["inputs"].as_array().into_iter().flatten());
-        self.references.extend(names.filter_map(|name| Some((namespace.clone(), name.as_str()?.to_owned()))));
+        self.references.extend(object.references());
     }
 
     fn refers_to(&self, object: &Object) -> bool {
-        use Kind::{Exchange, Namespace, Queue, Topic, User, Webhook};
-        matches!(object.kind, Namespace | User | Topic | Exchange | Queue | Webhook)
-            && self.references.contains(&(object.namespace.clone(), object.name().to_owned()))
+        object.as_reference().is_some_and(|name| self.references.contains(&name))
     }
 }
 
@@ -286,6 +283,15 @@ impl Plan {
             for (found, role) in admin.find_objects(kind, section, &namespaces).await? {
                 let label = found.label();
                 match (by_label.get_mut(&label), role) {
+                    // A broken object counts as absent, but keeps its owner when the row mends it.
+                    (Some(wanted), Role::Broken(_)) if wanted.owner().is_some_and(|it| found.row[OWNER] != it) => {
+                        by_label.remove(&label);
+                        let change = Step::new(found, DefinitionAction::Change).change;
+                        plan.answer.changes.push(DefinitionChange { error: Some(OTHER_OWNER.to_owned()), ..change });
+                    }
+                    (None, Role::Broken(reason)) if request.prune == Some(true) => {
+                        plan.answer.notes.push(format!("{label} stays, because no export lists it: {reason}"));
+                    }
                     (_, Role::Broken(_)) | (None, Role::Implicit) => {}
                     (Some(wanted), _) => wanted.current = found.row,
                     (None, _) if request.prune != Some(true) => unlisted_count += u64::from(role == Role::Declared),
@@ -303,11 +309,15 @@ impl Plan {
                 plan.compare(object, request).await?;
             }
         }
-        // A run that stops halfway must not leave an allowance without its denials.
+        // A run that stops halfway must not leave an allowance without its denials. Harmless changes come first,
+        // because they may shield an object from the others, as when the priorities of all policies rise.
         for steps in [&mut plan.puts, &mut plan.deletions] {
-            steps.sort_by_key(|step| (step.object.kind, step.object.row["effect"] == "allow"));
+            steps
+                .sort_by_key(|it| (it.object.kind, it.object.row["effect"] == "allow", it.change.action.needs_prune()));
         }
         plan.deletions.reverse();
+        // A user goes before its grants. They tell in which namespaces a disabled user's messages must stay stopped.
+        plan.deletions.sort_by_key(|step| step.object.kind <= Kind::Permission && step.object.kind != Kind::User);
         if unlisted_count > 0 {
             let count = counted(unlisted_count, "object");
             plan.answer.notes.push(format!("the file lacks {count} of the broker, which --prune would delete"));
@@ -321,6 +331,10 @@ impl Plan {
             let owner = object.owner().unwrap_or("the operator");
             self.answer.notes.push(format!("{} keeps its owner, {owner}: a file changes no owner", object.label()));
         }
+        if !object.is_new() && (object.row["paused"] == true) != (object.current["paused"] == true) {
+            let state = if object.current["paused"] == true { "stays paused" } else { "keeps running" };
+            self.answer.notes.push(format!("{} {state}: a file neither pauses nor resumes", object.label()));
+        }
         let is_equal = |object: &Object| !object.is_new() && details(object).is_empty();
         if is_equal(&object) && object.secrets.is_empty() {
             return Ok(());
@@ -329,13 +343,12 @@ impl Plan {
         if is_equal(&object) {
             return Ok(());
         }
-        // The file's author expects the named owner's rights to limit the change.
         let acts_as_other = has_other_owner && !matches!(object.kind, Kind::Topic | Kind::Queue);
         let action = if object.is_new() { DefinitionAction::Create } else { DefinitionAction::Change };
         let mut step = Step::new(object, action);
         let mut loss = Loss::default();
         match effect {
-            _ if acts_as_other => step.change.error = Some("the object has another owner than the file names".into()),
+            _ if acts_as_other => step.change.error = Some(OTHER_OWNER.to_owned()),
             // The file may bring the missing namespace.
             Err(AdminError { kind: ErrorKind::NotFound, .. }) if step.object.is_new() => {}
             Ok(Effect::Safe) => {}
@@ -354,7 +367,8 @@ impl Plan {
     fn add(&mut self, mut step: Step, loss: Loss, request: &ApplyDefinitions) {
         let DefinitionChange { object, action, error, .. } = &mut step.change;
         if action.needs_prune() && request.prune != Some(true) {
-            *error = Some("messages would go sooner than before, which needs --prune".to_owned());
+            *error =
+                Some("messages would go sooner, which needs --prune; that also deletes what the file lacks".into());
         } else if action.needs_prune() && request.confirmed.as_ref().is_some_and(|seen| !seen.contains(object)) {
             *error = Some("this change was not a part of the question; apply the file again".to_owned());
         }
@@ -362,6 +376,7 @@ impl Plan {
             return self.answer.changes.push(step.change);
         }
         self.answer.loss += loss;
+        step.loss = loss;
         if *action == DefinitionAction::Delete { self.deletions.push(step) } else { self.puts.push(step) }
     }
 }
@@ -388,11 +403,31 @@ impl Step {
         Step {
             change: DefinitionChange { object: object.label(), action, details: details(&object), error: None },
             object,
+            loss: Loss::default(),
         }
     }
 
-    async fn run(&self) -> Result<Option<&'static str>> {
-        let Step { object, change } = self;
+    /// The plan judged this step against the broker as it was. Since then, another step may have removed the policy or
+    /// the setting that shielded some messages. New messages raise a count too, so up to twice the count passes.
+    async fn check_loss(&mut self) -> Result<()> {
+        let section = self.object.section;
+        let effect = match self.change.action {
+            DefinitionAction::Delete => (section.loss)(&self.object).await.map(Effect::Shortens),
+            _ => (section.compare)(&mut self.object).await,
+        };
+        let Some(Effect::Shortens(loss)) = optional(effect)? else { return Ok(()) };
+        if self.change.action.needs_prune() && loss.deleted <= self.loss.deleted.saturating_mul(2) {
+            return Ok(());
+        }
+        Err(AdminError::conflict(format!(
+            "after the file's other changes, messages would go sooner than shown. {loss} To accept that, apply the \
+             file again with --prune"
+        )))
+    }
+
+    async fn run(&mut self) -> Result<Option<&'static str>> {
+        self.check_loss().await?;
+        let Step { object, change, .. } = &*self;
         if change.action == DefinitionAction::Delete {
             // An earlier deletion may have taken this object along.
             return optional((object.section.delete)(object).await).map(|_| None);
@@ -427,7 +462,7 @@ async fn run(mut steps: Vec<Step>, deadline_us: u64, answer: &mut AppliedDefinit
             let others_max = if first.object.section.shape.is_concurrent { CONCURRENT_MAX - 1 } else { 0 };
             let mut batch = vec![first];
             batch.extend(std::iter::from_fn(|| waiting.next_if(|step| step.object.kind == kind)).take(others_max));
-            let results = join_all(batch.iter().map(Step::run)).await;
+            let results = join_all(batch.iter_mut().map(Step::run)).await;
             let is_fatal = |error: &AdminError| {
                 error.kind == ErrorKind::Unavailable || (Kind::Namespace..=Kind::Permission).contains(&kind)
             };

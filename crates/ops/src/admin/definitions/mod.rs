@@ -37,6 +37,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The field that marks a file of this format, and holds [`VERSION`].
 pub const MARK: &str = "polylog_definitions";
@@ -49,6 +50,8 @@ const INITIAL: [&str; 2] = [OWNER, "paused"];
 
 /// Finds a kind's section. The caller brings this function, because some sections belong to heads.
 pub type SectionOf = fn(Kind) -> Option<&'static Section>;
+/// The namespace and the name of something that a row refers to. Users and namespaces have an empty namespace.
+type Reference = (String, String);
 type List = for<'a> fn(&'a Admin, &'a str) -> Pending<'a, Result<Vec<Found>>>;
 type Verb<T> = for<'a> fn(&'a Object) -> Pending<'a, Result<T>>;
 
@@ -60,6 +63,7 @@ pub struct Section {
     /// Lists the objects of one namespace, or of the broker.
     pub list: List,
     /// Gets a row that is new or seems to differ. Respells the row as `list` would, and judges the change.
+    /// It runs again just before `put`.
     pub compare: for<'a> fn(&'a mut Object) -> Pending<'a, Result<Effect>>,
     /// Creates or changes an object, and may be repeated. Returns the work that remains for a person.
     pub put: Verb<Option<&'static str>>,
@@ -234,6 +238,31 @@ impl Object {
         parse(&removed.chain(fields(&self.row[field]).map(|(name, value)| (name.clone(), value.clone()))).collect())
     }
 
+    /// The objects without which this row would not work as meant.
+    fn references(&self) -> Vec<Reference> {
+        let row = &self.row;
+        match self.kind {
+            Kind::Permission | Kind::KeyPermission => return vec![(String::new(), self.text("user").to_owned())],
+            Kind::User => return vec![(String::new(), self.text(NAMESPACE).to_owned())],
+            // A rule's `source` is an address.
+            Kind::Rule => return Vec::new(),
+            _ => {}
+        }
+        let targets = row["targets"].as_array().into_iter().flatten();
+        let targets = targets.flat_map(|target| ["topic", "queue", "exchange", "webhook"].map(|field| &target[field]));
+        let ends = ["source", "destination", "topic", "reply_topic"].map(|field| &row[field]);
+        let names = targets.chain(ends).chain(row["inputs"].as_array().into_iter().flatten());
+        let names = names.filter_map(Value::as_str).map(str::to_owned).chain(routing::fallback_targets(row));
+        names.filter(|name| !name.is_empty()).map(|name| (self.namespace.clone(), name)).collect()
+    }
+
+    /// `None` for a kind to which no row refers.
+    fn as_reference(&self) -> Option<Reference> {
+        use Kind::{Exchange, Namespace, Queue, Topic, User, Webhook};
+        matches!(self.kind, Namespace | User | Topic | Exchange | Queue | Webhook)
+            .then(|| (self.namespace.clone(), self.name().to_owned()))
+    }
+
     /// A parser's error would quote the secret.
     fn secret<T: DeserializeOwned>(&self, field: &str) -> Result<Option<T>> {
         let wrong = |_| AdminError::invalid(format!("the secret {field} has the wrong type"));
@@ -281,12 +310,20 @@ impl Admin {
         definitions.extend(namespace.map(|name| (NAMESPACE.to_owned(), name.into())));
         let namespaces = namespace.map_or_else(|| admin.all_namespaces(), |name| Ok(vec![name.to_owned()]))?;
         let mut notes = Vec::new();
+        let mut present = BTreeSet::new();
+        let mut referrers = BTreeMap::new();
         for (kind, section) in sections(section_of, namespace.is_some()) {
             let defaults = (section.shape.defaults)();
             let mut rows = Vec::new();
             for (object, role) in admin.find_objects(kind, section, &namespaces).await? {
+                present.extend(object.as_reference());
                 match role {
                     Role::Declared | Role::Protected(_) => {
+                        // A job creates its output topic when it first runs.
+                        let needed = if kind == Kind::SqlObject { Vec::new() } else { object.references() };
+                        for missing in needed.into_iter().filter(|it| !present.contains(it)) {
+                            referrers.entry(missing).or_insert_with(|| object.label());
+                        }
                         let set = fields(&object.row).filter(|(field, value)| defaults[field] != **value);
                         let mut row: Value = set.map(|(field, value)| (field.clone(), value.clone())).collect();
                         if namespace.is_none() && !["", DEFAULT_NAMESPACE].contains(&object.namespace.as_str()) {
@@ -299,6 +336,9 @@ impl Admin {
                 }
             }
             definitions.insert(kind.plural().to_owned(), rows.into());
+        }
+        for ((_, name), label) in referrers.iter().filter(|(reference, _)| !present.contains(*reference)) {
+            notes.push(format!("{label} refers to {name:?}, which does not exist; a new broker may refuse that row"));
         }
         Ok(ExportedDefinitions { definitions, notes })
     }
@@ -329,6 +369,8 @@ impl Admin {
             }
         }
         objects.sort_by_cached_key(|(object, _)| (object.namespace.clone(), object.label()));
+        // Two bindings can differ only in the width of a number, and `apply` refuses a file with two equal rows.
+        objects.dedup_by(|(a, _), (b, _)| kind == Kind::Binding && a.label() == b.label());
         Ok(objects)
     }
 }

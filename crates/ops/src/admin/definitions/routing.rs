@@ -123,6 +123,21 @@ pub static BINDINGS: Section = Section {
     }),
 };
 
+/// The exchanges and queues that get the dead letters and the unroutable messages of a queue, exchange or policy.
+pub(super) fn fallback_targets(row: &Value) -> Vec<String> {
+    let arguments = &row["arguments"];
+    let setting = |name: &str| arguments[format!("x-{name}")].as_str().or(row["definition"][name].as_str());
+    let dead_letters = match setting("dead-letter-exchange") {
+        Some("") => setting("dead-letter-routing-key"),
+        exchange => exchange,
+    };
+    let alternate = arguments["alternate-exchange"].as_str().or(setting("alternate-exchange"));
+    let redrive_policy = arguments[format!("{SQS_PREFIX}RedrivePolicy")].as_str();
+    let redrive_policy: Value = redrive_policy.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let of_sqs = redrive_policy["deadLetterTargetArn"].as_str().and_then(|arn| arn.rsplit(':').next());
+    [dead_letters, alternate, of_sqs].into_iter().flatten().map(str::to_owned).collect()
+}
+
 fn policy_kind(policy: &Object) -> Result<PolicyKind> {
     parse(&policy.row["kind"])
 }

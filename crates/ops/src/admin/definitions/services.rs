@@ -201,7 +201,11 @@ async fn put_link(object: &Object) -> Result<Option<&'static str>> {
     let starts_paused = object.is_new() && link.paused != Some(false);
     link.paused = starts_paused.then_some(true);
     link.local_user = object.owner().map(str::to_owned);
-    if object.differs("remote_user") {
+    // Otherwise a person who may only edit the file could send the stored password to another address.
+    let has_login = object.current["remote_user"].is_string() && object.row["remote_user"] != "";
+    if has_login && ["addresses", "mechanism", "tls", "tls_ca", "tls_server_name"].iter().any(|it| object.differs(it)) {
+        link.remote_password = Some(object.required_secret("remote_password")?);
+    } else if object.differs("remote_user") {
         link.remote_password = object.secret("remote_password")?;
     }
     if object.differs("tls_certificate") && !object.text("tls_certificate").is_empty() {

@@ -42,6 +42,7 @@ impl Admin {
         let old = optional(ask(&scope, DescribeTrigger(name.to_owned())).await)?.map(|status| status.trigger);
         let may_change = old.is_some();
         let is_dry = new.dry_run == Some(true);
+        let old_pattern = old.as_ref().map(|old| old.pattern.clone());
         let trigger = merged(name, old, new)?;
         if is_dry {
             let events = Trial::of(&trigger)?.with_newest(self, &scope, NEWEST_DEFAULT).await?;
@@ -49,7 +50,8 @@ impl Admin {
         }
         crate::admin::circles::check_trigger(&scope, &trigger).await?;
         let targets: Vec<String> = trigger.targets.iter().map(|target| target.to.to_string()).collect();
-        let route = format!("from topic {} to {}", trigger.topic, targets.join(", "));
+        let pattern = if old_pattern.is_some_and(|old| old != trigger.pattern) { ", with another pattern" } else { "" };
+        let route = format!("from topic {} to {}{pattern}", trigger.topic, targets.join(", "));
         let ends = locate(&scope, &trigger.topic, LocateBy::End).await?;
         let created = ask(&scope, PutTrigger { trigger, ends, may_change }).await?.is_created;
         let change = if created { "created" } else { "changed" };

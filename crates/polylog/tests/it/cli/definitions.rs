@@ -79,6 +79,71 @@ fn nothing_is_deleted_or_shortened_without_prune_and_its_question() {
 }
 
 #[test]
+fn changes_that_are_harmless_alone_cost_no_message_together() {
+    let cli = Cli::new();
+    let policy = |name, pattern, length_max, priority| json!({ "name": name, "pattern": pattern, "definition": { "max-length": length_max }, "priority": priority });
+    let policies = |all: &[Value]| json!({ "policies": all });
+    cli.run("queue create q").ok();
+    apply(&cli, "--prune --yes", policies(&[policy("keep", "q", 9, 5)])).ok();
+    assert_eq!([(); 3].map(|()| WebClient::connect(&cli.node).ask("POST /queues/q x").status), [202; 3]);
+    let refusal = "sooner than shown. This deletes 2 messages.";
+    apply(&cli, "", policies(&[policy("cap", ".", 1, 1), policy("keep", "other", 9, 5)])).fails(1, refusal);
+    let raised = [policy("cap", ".", 1, 10), policy("keep", "q", 9, 50), policy("spare", "q", 9, 40)];
+    apply(&cli, "--prune --yes", policies(&raised)).ok();
+    apply(&cli, "--prune --yes", policies(&raised[..1])).fails(1, refusal);
+    assert_eq!(cli.http("GET /v1/queues/q")["ready"], 3);
+
+    cli.run("topic create t --config retention.ms=7d").ok();
+    cli.run_with("produce t", "a\nb\n").ok();
+    let file = json!({ "topics": [{ "name": "t" }], "kafka_configs": [{ "name": "log.retention.ms", "value": "7" }] });
+    apply(&cli, "", file.clone()).fails(1, refusal);
+    apply(&cli, "--prune", file).fails(2, "This deletes 2 messages.");
+}
+
+#[test]
+fn the_editor_of_a_file_gains_no_password_and_no_right() {
+    let cli = Cli::new();
+    cli.run_with("link create out --kind mqtt --to 127.0.0.1:1 --remote-user bridge --filter x", "secret\n").ok();
+    cli.http(r#"PUT /v1/users/ann {"password":"ann"}"#);
+    cli.http(r#"PUT /v1/permissions/ann {"configure":"","write":".*","read":""}"#);
+    cli.run("topic create cards copy").ok();
+    cli.run("trigger create on --topic cards --to topic:copy").ok();
+    let mut file = cli.run("definitions export").json();
+    file["links"][0]["addresses"] = json!(["127.0.0.1:2"]);
+    apply(&cli, "", json!({ "links": file["links"] })).fails(1, "remote_password");
+    cli.run("topic delete cards --yes").ok();
+    file["triggers"][0]["owner"] = "ann".into();
+    apply(&cli, "", json!({ "topics": file["topics"], "triggers": file["triggers"] })).fails(1, "another owner");
+
+    cli.run("user tag ann disabled").ok();
+    let file = json!({ "namespaces": [{ "name": "/" }], "users": [], "permissions": [], "rules": [] });
+    apply(&cli, "--prune --yes", file.clone()).ok();
+    assert_eq!(apply(&cli, "--prune --yes", file).ok(), "");
+    assert!(cli.run("rule list").ok().contains("ann"), "a denial stops the delayed messages of the deleted user");
+}
+
+#[test]
+fn a_prune_spares_the_targets_of_dead_letters_and_an_export_names_a_missing_one() {
+    let cli = Cli::new();
+    cli.run("queue create dead dead-sqs").ok();
+    cli.run("exchange create dlx --type fanout").ok();
+    cli.run("exchange create rest --type fanout").ok();
+    let redrive = json!({ "deadLetterTargetArn": "arn:aws:sqs:us-east-1:000000000000:dead-sqs", "maxReceiveCount": 2 });
+    let file = json!({
+        "policies": [{ "name": "p", "pattern": "^none", "definition": { "dead-letter-exchange": "dlx" } }],
+        "exchanges": [{ "name": "e", "type": "direct", "arguments": { "alternate-exchange": "rest" } }],
+        "queues": [
+            { "name": "a", "arguments": { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead" } },
+            { "name": "b", "arguments": { "sqs.RedrivePolicy": redrive.to_string() } },
+        ],
+    });
+    assert!(!apply(&cli, "--prune --yes", file).ok().contains("delete"));
+    assert_eq!(cli.run("definitions export").err, "");
+    cli.run("queue delete dead --yes").ok();
+    assert!(cli.run("definitions export").err.contains(r#"queues/a refers to "dead", which does not exist"#));
+}
+
+#[test]
 fn a_prune_spares_administrators_sources_and_what_clients_own() {
     let cli = Cli::new();
     let mut file = cli.run("definitions export").json();
