@@ -51,6 +51,7 @@ tests:
       - { series: 'polylog_bucket_failing{instance="a"}', values: 1+0x30 }
       - { series: 'polylog_log_store_up{instance="a", store="1"}', values: 0+0x30 }
       - { series: 'polylog_log_store_up{instance="b", store="1"}', values: 1+0x30 }
+      - { series: 'polylog_expiry_held{instance="a", shard="0"}', values: 1+0x30 }
       - { series: 'polylog_backup_age_seconds{instance="a"}', values: 172000+60x30 }
       - { series: 'polylog_backup_age_seconds{instance="b"}', values: 86400+60x30 }
       - { series: 'polylog_tier_backup_age_seconds{instance="a"}', values: 0+60x30 }
@@ -193,6 +194,11 @@ tests:
         exp_alerts:
           - exp_labels: { rule: log-store-failing, severity: warning, instance: a }
             exp_annotations: { summary: "a cannot use a log store" }
+      - alertname: PolylogClockAhead
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: clock-ahead, severity: warning, instance: a }
+            exp_annotations: { summary: "a has a clock far ahead of its data; expiry resumes within an hour" }
       - alertname: PolylogBackupStale
         eval_time: 20m
         exp_alerts:

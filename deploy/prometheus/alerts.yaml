@@ -166,6 +166,11 @@ groups:
         labels: { rule: log-store-failing, severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot use a log store"
+      - alert: PolylogClockAhead
+        expr: max by (job, instance) (polylog_expiry_held) > 0
+        labels: { rule: clock-ahead, severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has a clock far ahead of its data; expiry resumes within an hour"
       - alert: PolylogBackupStale
         expr: polylog_tier_backup_age_seconds > 900
         for: 0s

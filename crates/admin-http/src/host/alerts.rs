@@ -170,8 +170,11 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
         rounds.tick().await;
         throttled.look(&node).await;
         let log_stores = node.metrics.log_stores.seen.lock().clone();
+        let stats = about::stats(&node);
+        let has_format = node.catalog.load().format().allows(model::format::Format::V5);
         let details = NodeDetails {
-            drops: crate::about::stats(&node).values().map(|stats| stats.drops).collect(),
+            drops: stats.values().map(|stats| stats.drops).collect(),
+            is_expiry_held: has_format.then(|| stats.values().any(|stats| stats.expiry_held)),
             // A hung file system must not stop the other alerts.
             disk_bytes: timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten(),
             is_disk_full: about::is_disk_full(&pages),

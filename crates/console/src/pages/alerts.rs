@@ -188,6 +188,9 @@ fn detail(view: &View, alert: &Alert) -> String {
         AlertSeries::DiskHoursLeft => say!(view, "Disk full in {value} h", "磁盘将在 {value} 小时后写满"),
         AlertSeries::DiskFull => view.t(("The disk is full", "磁盘已满")).to_owned(),
         AlertSeries::BucketFailing => view.t(("Requests to the bucket fail", "存储桶请求失败")).to_owned(),
+        AlertSeries::ExpiryHeld => {
+            say!(view, "Check the clock: expiry resumes within an hour", "请检查时钟：过期清理将在一小时内恢复")
+        }
         AlertSeries::LogStoresFailing => say!(view, "Failing log stores: {value}", "{value} 个日志存储出现故障"),
         AlertSeries::BackupAge | AlertSeries::InstantAge => say!(view, "No backup for {age}", "已有 {age}没有备份"),
         AlertSeries::CertificateDaysLeft => say!(view, "Certificate has {value} d left", "证书剩余 {value} 天"),

@@ -124,6 +124,9 @@ impl State {
             DiskHoursLeft => format!("will fill its disk in {value} hours"),
             DiskFull => "has a full disk, and refuses publishes".to_owned(),
             BucketFailing => "cannot use the bucket".to_owned(),
+            ExpiryHeld => "has a clock far ahead of its data, as after a long stop. Expiry resumes within an hour, so \
+                correct a wrong clock now"
+                .to_owned(),
             LogStoresFailing => format!("cannot use {value} of its log stores"),
             BackupAge | InstantAge => format!("has no backup of the last {value} s"),
             CertificateDaysLeft => format!("has a certificate with {value} days left"),

@@ -94,6 +94,8 @@ series! {
     DiskFull "disk_full" true,
     /// 1 while a node's requests to the bucket keep failing.
     BucketFailing "bucket_failing" true,
+    /// 1 while a node's clock is so far ahead of the last known time that nothing expires.
+    ExpiryHeld "expiry_held" true,
     /// The log stores that a node cannot use.
     LogStoresFailing "log_stores_failing" true,
     /// The age of a tiered node's newest backup.
@@ -237,6 +239,7 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("disk-full", DiskFull, 0.0, 0, Critical),
         ("bucket-failing", BucketFailing, 0.0, 30, Critical),
         ("log-store-failing", LogStoresFailing, 0.0, 30, Warning),
+        ("clock-ahead", ExpiryHeld, 0.0, 0, Warning),
         ("backup-stale", BackupAge, 900.0, 0, Warning),
         ("backup-overdue", InstantAge, 172_800.0, 0, Warning),
         ("certificate-expiring", CertificateDaysLeft, 14.0, 60, Warning),

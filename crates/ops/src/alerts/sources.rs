@@ -44,6 +44,8 @@ pub struct NodeDetails {
     pub disk_bytes: Option<(u64, u64)>,
     pub is_disk_full: bool,
     pub is_bucket_failing: bool,
+    /// `None` before format 5, because the previous version could not read a stored alert of this series.
+    pub is_expiry_held: Option<bool>,
     pub failing_log_stores: Option<u64>,
     pub backup_age_s: Option<u64>,
     pub instant_age_s: Option<u64>,
@@ -86,6 +88,9 @@ pub(super) fn read_node(
     }
     observe(Series::DiskFull, &node, flag(details.is_disk_full));
     observe(Series::BucketFailing, &node, flag(details.is_bucket_failing));
+    if let Some(is_held) = details.is_expiry_held {
+        observe(Series::ExpiryHeld, &node, flag(is_held));
+    }
     if let Some(failing) = details.failing_log_stores {
         observe(Series::LogStoresFailing, &node, count(failing));
     }
