@@ -3,7 +3,7 @@
 
 use crate::outcome::CommandError;
 use crate::remote::api::{Api, NodeInNamespace, Shown, parse};
-use crate::terminal::output::{Column, Progress};
+use crate::terminal::output::{Column, Progress, plain};
 use clap::Args;
 use ops::admin::kept::{KeptTopic, RestoredTopic};
 use ops::text::counted;
@@ -66,6 +66,19 @@ impl Discard {
         let path = |_: &String| format!("kept-topics/{id}");
         api.confirm_each("Erase what is kept of", &names, path)?;
         api.delete_each("topic", "discarded", &names, path)
+    }
+}
+
+/// Tells a person whether the deletions that have just happened can be undone. Only an administrator sees what is
+/// kept, and the deletions have succeeded, so a refusal is no error.
+pub fn tell_how_to_undo(api: &Api, deleted: &[String]) {
+    let Ok(kept) = api.rows::<KeptTopic>("kept-topics", "") else { return };
+    for name in deleted {
+        let until_ms = kept.iter().filter(|it| it.name == *name).filter_map(|it| it.until_ms).max();
+        match until_ms.and_then(|at_ms| write_rfc3339(at_ms as i64)) {
+            Some(until) => tell!("to undo, run before {until}: polylog topic restore {}", plain(name)),
+            None => tell!("the deletion of {} is final", plain(name)),
+        }
     }
 }
 

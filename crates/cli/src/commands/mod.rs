@@ -99,7 +99,7 @@ pub enum Command {
     /// Manage policies, which configure queues and exchanges by name pattern
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Export or import definitions in RabbitMQ's format
+    /// Export and apply the whole configuration, or import RabbitMQ's
     #[command(subcommand)]
     Definitions(definitions::DefinitionsCommand),
     /// Manage MQTT sessions and messages

@@ -295,7 +295,11 @@ impl Delete {
         // One wrong name stops the command before any deletion.
         fetch_all(&api, &self.names)?;
         api.confirm_each("Delete", &self.names, |name| path(name))?;
-        api.delete_each("topic", "deleted", &self.names, |name| path(name))
+        api.delete_each("topic", "deleted", &self.names, |name| path(name))?;
+        if !api.json {
+            super::kept::tell_how_to_undo(&api, &self.names);
+        }
+        Ok(())
     }
 }
 

@@ -37,6 +37,7 @@ async fn answer(view: &View<'_>, entries: &[Entry<'_>]) -> Result<Markup> {
         Ground::Permission => ("The user's permission matches the name.", "该用户的权限与此名称匹配。"),
         Ground::KeyPermission => ("The user's key permission withholds keys.", "该用户的路由键权限限制了部分路由键。"),
         Ground::Disabled => ("The user is disabled.", "该用户已被禁用。"),
+        Ground::Copy => ("The name may hold copies from a denied topic.", "此名称可能包含被拒绝主题的副本。"),
         Ground::NoGrant => ("No rule and no permission allows the action.", "没有任何规则或权限允许此操作。"),
     };
     let (tone, verdict) =

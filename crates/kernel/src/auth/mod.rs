@@ -147,6 +147,11 @@ impl Principal {
         matches!(self, Principal::User(user) if user.has_limits())
     }
 
+    /// True if a limit on another name closes this topic or queue, which holds copies of that name's records.
+    pub fn is_closed_copy(&self, name: &str, action: Action) -> bool {
+        matches!(self, Principal::User(user) if user.is_closed_copy(name, action))
+    }
+
     /// Adds the value of `{client_id}` in key filters.
     #[must_use]
     pub fn with_client_id(self, id: &str) -> Principal {

@@ -456,7 +456,7 @@ impl User {
     }
 
     /// True if the name may hold a record that the user's limits withhold under the record's first name.
-    fn is_closed_copy(&self, name: &str, action: Action) -> bool {
+    pub(super) fn is_closed_copy(&self, name: &str, action: Action) -> bool {
         matches!(action, Action::Read | Action::Write) && self.has_limited_source(name, self.original_of(name), action)
     }
 

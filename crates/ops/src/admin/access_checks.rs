@@ -48,7 +48,9 @@ pub enum Ground {
     KeyPermission,
     /// The user is disabled.
     Disabled,
-    /// No rule and no permission allows the action, or a denial of another name follows its records to this name.
+    /// The name may hold copies of records that the user is denied under their first name.
+    Copy,
+    /// No rule and no permission allows the action.
     NoGrant,
 }
 
@@ -105,6 +107,7 @@ impl Admin {
             let opens_route = |principal| auth::decide(&principal, id, route, action) == AuthDecision::Allow;
             keys.iter().any(|keys| *keys.topic == *name) && access.visitor(id, user).is_some_and(opens_route)
         };
+        let is_closed_copy = |name| access.visitor(id, user).is_some_and(|it| it.is_closed_copy(name, action));
         let ground = match (allowed, rule, resource) {
             (false, ..) if is_disabled(account) => Ground::Disabled,
             (true, ..) if is_tagged => Ground::Tag,
@@ -113,6 +116,7 @@ impl Admin {
             (false, None, Resource::Topic { name, .. } | Resource::Key { topic: name, .. }) if limits_keys(name) => {
                 Ground::KeyPermission
             }
+            (false, None, Resource::Topic { name, .. }) if is_closed_copy(name) => Ground::Copy,
             (false, None, _) => Ground::NoGrant,
         };
         let rule = rule.filter(|_| ground == Ground::Rule);
@@ -153,6 +157,7 @@ impl AccessAnswer {
             (Ground::Permission, _) => format!("{verdict} by the user's permission"),
             (Ground::KeyPermission, _) => format!("{verdict} by the user's key permission"),
             (Ground::Disabled, _) => format!("{verdict}: the user is disabled"),
+            (Ground::Copy, _) => format!("{verdict}: the name may hold copies from a topic that the user is denied"),
             (Ground::NoGrant | Ground::Rule, _) => format!("{verdict}: no rule and no permission allows the action"),
         }
     }

@@ -150,6 +150,10 @@ fn explain(error: ProduceError) -> CommandError {
                 text.push_str(
                     ".\nAn imported topic takes no records before its link's switch: see `polylog link list`.",
                 );
+            } else if why.contains("NOT_ENOUGH_REPLICAS") {
+                text.push_str(
+                    ".\nA full queue with reject-publish may be bound to the topic: see `polylog queue list`.",
+                );
             }
             CommandError::failed(text)
         }

@@ -144,3 +144,16 @@ fn topics_are_altered_and_trimmed() {
     assert_eq!(cli.run("topic trim t --before soon --yes").code, 2);
     assert_eq!(cli.run("topic trim t --before 1 --partition 9 --yes").code, 3);
 }
+
+#[test]
+fn a_deletion_names_its_undo_and_a_check_explains_a_closed_copy() {
+    let cli = Cli::new();
+    cli.run("topic create cards").ok();
+    assert!(cli.run("topic delete cards --yes").err.ends_with(": polylog topic restore cards\n"));
+    cli.run("topic restore cards --as copy").ok();
+    cli.http(r#"PUT /v1/users/ann {"password":"ann"}"#);
+    cli.run("permission set ann").ok();
+    cli.run("rule add ann --deny read --topic cards").ok();
+    let check = r#"POST /v1/rules/check {"user":"ann","action":"read","resource":"topic","name":"copy"}"#;
+    assert_eq!(cli.http(check)["ground"], "copy");
+}
