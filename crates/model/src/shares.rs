@@ -30,6 +30,13 @@ pub struct Usage {
     pub own: u64,
 }
 
+/// The use of one limit by each of its owners. An owner who holds nothing takes no memory.
+#[derive(Clone, Debug)]
+pub struct UsageByOwner<T> {
+    amounts: BTreeMap<T, u64>,
+    total: u64,
+}
+
 impl Share {
     /// Eight tenths of what the other users leave.
     pub const USER: Share = Share(4);
@@ -42,6 +49,55 @@ impl Usage {
     pub fn count<T: PartialEq>(owners: impl IntoIterator<Item = T>, owner: T) -> Usage {
         let add = |usage: Usage, other| Usage { total: usage.total + 1, own: usage.own + u64::from(other == owner) };
         owners.into_iter().fold(Usage::default(), add)
+    }
+}
+
+impl<T: Ord> UsageByOwner<T> {
+    pub const fn new() -> UsageByOwner<T> {
+        UsageByOwner { amounts: BTreeMap::new(), total: 0 }
+    }
+
+    pub fn of(&self, owner: &T) -> Usage {
+        Usage { total: self.total, own: self.amounts.get(owner).copied().unwrap_or(0) }
+    }
+
+    pub fn add(&mut self, owner: T, amount: u64) {
+        *self.amounts.entry(owner).or_default() += amount;
+        self.total += amount;
+    }
+
+    /// Adds `amount` if `fits` accepts the owner's present usage, and returns that decision.
+    pub fn add_if(&mut self, owner: T, amount: u64, fits: impl FnOnce(Usage) -> bool) -> bool {
+        let fits = fits(self.of(&owner));
+        if fits {
+            self.add(owner, amount);
+        }
+        fits
+    }
+
+    /// Takes back `amount`, or all that the owner holds if that is less.
+    pub fn remove(&mut self, owner: &T, amount: u64) {
+        let Some(own) = self.amounts.get_mut(owner) else { return };
+        self.total -= amount.min(*own);
+        *own = own.saturating_sub(amount);
+        if *own == 0 {
+            self.amounts.remove(owner);
+        }
+    }
+
+    /// Takes one `divisor`-th, rounded up, from each owner.
+    pub fn decay(&mut self, divisor: u64) {
+        self.amounts.retain(|_, own| {
+            *own -= own.div_ceil(divisor);
+            *own > 0
+        });
+        self.total = self.amounts.values().sum();
+    }
+}
+
+impl<T: Ord> Default for UsageByOwner<T> {
+    fn default() -> UsageByOwner<T> {
+        UsageByOwner::new()
     }
 }
 

@@ -7,7 +7,7 @@
 //! - An entry never waits for storage in its caller's thread, and depends on neither the log's level nor its limit.
 //! - Every event with a client is in an entry, or is counted in one: as a repeat, among further events, or in a gap.
 
-use super::audit_shares::AuditShares;
+use super::audit_shares::{AuditShares, WaitingBytes};
 use kernel::telemetry::refusal;
 use kernel::telemetry::refusal::TOOK_MESSAGES;
 use ops::admin::audit::AuditEntry;
@@ -19,11 +19,9 @@ use tokio::sync::Notify;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-/// Further entries become a gap. About 10,000 entries fit.
-const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A longer text is cut, and ends with `...`.
 const TEXT_BYTES_MAX: usize = 2_048;
-/// The different refusals, and as many views, in one window. Further events of that kind are only counted.
+/// The different refusals, and as many views, whose repeats one window counts. Further refusals are only counted.
 const DISTINCT_MAX: usize = 1_000;
 /// The part of [`DISTINCT_MAX`] that one address can use.
 const ADDRESS_DISTINCT_MAX: usize = 200;
@@ -45,7 +43,7 @@ pub struct Waiting {
 struct State {
     entries: VecDeque<AuditEntry>,
     /// Includes the taken entries.
-    bytes: usize,
+    bytes: WaitingBytes,
     taken_count: usize,
     gap: Option<AuditEntry>,
     dropped_count: u64,
@@ -164,7 +162,6 @@ impl Waiting {
                 taken.push(entry);
             }
             if let Some(gap) = state.gap.take_if(|_| state.entries.is_empty()) {
-                state.bytes += weight(&gap);
                 taken.push(gap);
             }
             state.taken_count += taken.len();
@@ -177,7 +174,7 @@ impl Waiting {
         self.change(|state| {
             state.taken_count -= taken.len();
             if is_stored {
-                state.bytes -= taken.iter().map(weight).sum::<usize>();
+                taken.iter().for_each(|entry| state.bytes.release(entry, weight(entry) as u64));
             } else {
                 taken.into_iter().rev().for_each(|entry| state.entries.push_front(entry));
             }
@@ -201,7 +198,7 @@ impl State {
     const fn new() -> State {
         State {
             entries: VecDeque::new(),
-            bytes: 0,
+            bytes: WaitingBytes::new(),
             taken_count: 0,
             gap: None,
             dropped_count: 0,
@@ -216,6 +213,11 @@ impl State {
     fn add(&mut self, mut entry: AuditEntry, at_ms: u64) -> AuditOutcome {
         if matches!(entry.kind.as_str(), "refusal" | "view") || entry.action == TOOK_MESSAGES {
             if !self.repeats.contains_key(&entry) && !self.count_distinct(&entry) {
+                // Otherwise a user could look at many objects, and then read or take messages without leaving a name.
+                if entry.kind != "refusal" {
+                    self.push_within_share(AuditEntry { at_ms, first_at_ms: at_ms, count: 1, ..entry });
+                    return AuditOutcome::First;
+                }
                 let AuditEntry { kind, result, .. } = entry;
                 let action = "further events beyond the limit of different entries in a minute".to_owned();
                 entry = AuditEntry { kind, result, action, object: "many objects".to_owned(), ..AuditEntry::default() };
@@ -285,10 +287,7 @@ impl State {
     }
 
     fn push(&mut self, entry: AuditEntry) {
-        // Refusals must leave room for changes.
-        let bytes_max = if entry.kind == "refusal" { WAITING_BYTES_MAX / 2 } else { WAITING_BYTES_MAX };
-        if self.bytes + weight(&entry) <= bytes_max {
-            self.bytes += weight(&entry);
+        if self.bytes.take(&entry, weight(&entry) as u64) {
             return self.entries.push_back(entry);
         }
         self.dropped_count += 1;
@@ -358,6 +357,22 @@ mod tests {
     }
 
     #[test]
+    fn while_nothing_is_stored_a_flood_of_any_kind_leaves_memory_for_another_client() {
+        for kind in ops::admin::audit::KINDS {
+            let entry = |user: &str, address: &str| {
+                let [user, address] = [user, address].map(|text| Some(text.to_owned()));
+                AuditEntry { kind: kind.to_owned(), user, address, ..AuditEntry::default() }
+            };
+            let mut state = State::new();
+            while state.gap.is_none() {
+                state.push(entry("eve", "192.0.2.1"));
+            }
+            state.push(entry("ann", "192.0.2.2"));
+            assert_eq!(state.entries.back(), Some(&entry("ann", "192.0.2.2")));
+        }
+    }
+
+    #[test]
     fn every_event_of_a_flood_is_counted_and_the_lost_events_end_in_a_gap() {
         let waiting = Waiting { state: Mutex::new(State::new()), has_entries: false.into(), arrived: Notify::new() };
         for (kind, at_ms) in ["refusal", "change"].into_iter().flat_map(|kind| (0..30_000).map(move |at| (kind, at))) {
@@ -371,7 +386,7 @@ mod tests {
         assert_eq!(taken.iter().filter(|entry| entry.kind == "refusal").count(), ADDRESS_DISTINCT_MAX + 1);
         assert_eq!([&taken[0].object, &taken[taken.len() - 1].kind], ["0", "gap"]);
         waiting.settle(taken, true);
-        let bytes = waiting.state.lock().bytes;
+        let bytes = waiting.state.lock().bytes.total();
         assert_eq!((waiting.count(), bytes), (0, 0));
     }
 }
