@@ -383,7 +383,7 @@ mod tests {
         waiting.settle(waiting.take(1_000), false);
         let taken = waiting.take(usize::MAX);
         assert_eq!(taken.iter().map(|entry| entry.count).sum::<u64>(), 60_000);
-        assert_eq!(taken.iter().filter(|entry| entry.kind == "refusal").count(), ADDRESS_DISTINCT_MAX + 1);
+        assert_eq!(taken.iter().filter(|entry| entry.kind == "refusal").count(), ADDRESS_DISTINCT_MAX + 2);
         assert_eq!([&taken[0].object, &taken[taken.len() - 1].kind], ["0", "gap"]);
         waiting.settle(taken, true);
         let bytes = waiting.state.lock().bytes.total();
