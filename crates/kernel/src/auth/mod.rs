@@ -89,7 +89,7 @@ impl Principal {
     }
 
     /// The user whose quotas count the principal's objects.
-    pub(crate) fn owner(&self) -> Option<&Arc<str>> {
+    pub fn owner(&self) -> Option<&Arc<str>> {
         match self {
             Principal::User(user) if !user.client.owns_nothing => Some(&user.name),
             _ => None,

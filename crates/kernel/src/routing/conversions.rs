@@ -10,7 +10,7 @@
 
 use crate::api::queue::VOLATILE_FROM;
 use crate::routing::{BindError, Binding, Destination, Router};
-use model::shares::{SharedLimit, Usage};
+use model::shares::SharedLimit;
 use model::{NamespaceId, PartitionId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,8 +51,7 @@ impl Router {
     /// Checks that a new converting binding stays within its user's share of the namespace's limit.
     pub(super) fn check_conversion_count(&self, binding: &Binding) -> Result<(), BindError> {
         let (namespace, _) = self.topics.get(&binding.source).ok_or(BindError::NoSource)?.name;
-        let usage = Usage::count(self.conversions_in(namespace).map(|other| &other.user), &binding.user);
-        if CONVERSIONS_MAX.admits(usage) { Ok(()) } else { Err(BindError::TooMany { max: usage.own as usize }) }
+        binding.check_share(CONVERSIONS_MAX, self.conversions_in(namespace))
     }
 
     /// The further version keeps `patch.rs` from taking the change for a change of the destination's own bindings.

@@ -17,7 +17,8 @@ use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
 /// Maximum bindings of one hash topic, because each change rebuilds the buckets. Further bindings are rejected.
-pub(super) const BINDINGS_MAX: usize = 10_000;
+/// Unit tests have a lower limit, because filling a table takes quadratic time.
+pub(super) const BINDINGS_MAX: usize = if cfg!(test) { 500 } else { 10_000 };
 /// Largest weight.
 pub(super) const WEIGHT_MAX: u32 = 1_000_000;
 

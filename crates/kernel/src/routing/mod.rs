@@ -48,6 +48,7 @@ use binding_table::BindingTable;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
+use model::shares::{SharedLimit, Usage};
 use model::{NamespaceId, PartitionId, TopicId};
 use readers::Readers;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
@@ -241,6 +242,18 @@ impl Default for Router {
             rebound: VecDeque::new(),
             rebound_version: 0,
         }
+    }
+}
+
+impl Binding {
+    /// Checks that this new binding's user may take one more place in a limit that `others` fill.
+    fn check_share<'a>(
+        &self,
+        limit: SharedLimit,
+        others: impl Iterator<Item = &'a Arc<Binding>>,
+    ) -> Result<(), BindError> {
+        let usage = Usage::count(others.map(|other| &other.user), &self.user);
+        if limit.admits(usage) { Ok(()) } else { Err(BindError::TooMany { max: usage.own as usize }) }
     }
 }
 
@@ -448,13 +461,19 @@ impl Router {
         Ok(false)
     }
 
-    /// Checks that a new binding stays within its user's share of the conversions, and of a topic's routing cost.
+    /// Checks that a new binding stays within its user's share of the conversions, of a hash exchange's bindings, of
+    /// the bindings that differ only in their arguments, and of a topic's routing cost.
     pub fn check_cost(&self, binding: &Binding) -> Result<(), BindError> {
         if binding.arguments.converter.is_some() {
             self.check_conversion_count(binding)?;
         }
-        let patterns = self.topics.get(&binding.source).filter(|binding_table| binding_table.kind == Kind::Pattern);
-        match patterns.is_none_or(|binding_table| binding_table.shapes.admits(binding)) {
+        let Some(binding_table) = self.topics.get(&binding.source) else { return Ok(()) };
+        let alike = binding_table.alike(binding.destination, &binding.key);
+        binding.check_share(SharedLimit::new(ALIKE_MAX as u64), alike.iter())?;
+        if matches!(binding_table.kind, Kind::Hash(_)) {
+            binding.check_share(SharedLimit::new(hash::BINDINGS_MAX as u64), binding_table.all())?;
+        }
+        match binding_table.kind != Kind::Pattern || binding_table.shapes.admits(binding) {
             true => Ok(()),
             false => Err(BindError::TooManyWildcards { max: shapes::SHAPES_MAX }),
         }

@@ -605,3 +605,22 @@ fn one_user_cannot_take_all_converting_bindings_of_a_namespace() {
     assert_eq!(router.check_cost(&binding("eve", 820)), Err(BindError::TooMany { max: 819 }));
     assert_eq!(router.check_cost(&binding("ann", 820)), Ok(()));
 }
+
+#[test]
+fn one_user_cannot_take_all_bindings_of_a_hash_exchange() {
+    let binding = |user: &str, number| Binding {
+        source: topic(0),
+        destination: Destination::Queue(PartitionId(number)),
+        key: b"1"[..].into(),
+        arguments: Arguments::default(),
+        user: Some(user.into()),
+        number,
+    };
+    let mut router = Router::default();
+    router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Hash(HashOf::Key), None);
+    for number in 1..=400 {
+        router.bind(Arc::new(binding("eve", number)));
+    }
+    assert_eq!(router.check_cost(&binding("eve", 401)), Err(BindError::TooMany { max: 400 }));
+    assert_eq!(router.check_cost(&binding("ann", 401)), Ok(()));
+}

@@ -9,20 +9,22 @@
 //! Invariants:
 //! - A trace changes no decision, and replay traces nothing.
 //! - A span that continues a span needs no allocation and no hash. Direct-mapped tables find the span and the client.
-//! - Beyond `SPANS_MAX` or `RUNS_MAX`, spans are dropped until the next harvest, which says so.
+//! - Beyond a user's share of `SPANS_MAX` or `RUNS_MAX`, its spans are dropped until the next harvest, which
+//!   says so. The broker's own steps count as those of one more user.
 
 use crate::auth::{Access, Principal};
 use crate::ledger::queue::SettleReason;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use model::shares::{SharedLimit, Usage};
 use model::{ConnectionId, NamespaceId, Now, PartitionId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// A node stores 256 KiB a second, which about 1,000 spans or 8,000 runs fill.
-const SPANS_MAX: usize = 1_024;
-const RUNS_MAX: usize = 8_192;
+const SPANS_MAX: SharedLimit = SharedLimit::new(1_024);
+const RUNS_MAX: SharedLimit = SharedLimit::new(8_192);
 const SPAN_SLOTS: usize = 4_096;
 const CLIENT_SLOTS: usize = 256;
 /// Further clients stay nameless.
@@ -91,6 +93,8 @@ pub struct Span {
     /// A [`Target::Connection`] names the connection.
     pub is_of_target: bool,
     pub runs: Vec<Run>,
+    /// The position of the user in `Tracer::user_counts`.
+    user_index: usize,
 }
 
 /// Consecutive offsets.
@@ -137,6 +141,13 @@ impl Step<'_> {
 
 type Clients = HashMap<ConnectionId, Principal, FixedState>;
 
+/// One user's part of the spans and runs since the last harvest.
+#[derive(Clone, Copy, Debug, Default)]
+struct UserCounts {
+    span_count: u64,
+    run_count: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Tracer {
     pub is_on: bool,
@@ -148,7 +159,12 @@ pub(crate) struct Tracer {
     spans: Vec<Span>,
     /// Indices into `spans`, which may be stale.
     span_slots: Vec<u16>,
-    run_count: usize,
+    run_count: u64,
+    /// One entry for each user with a span.
+    user_counts: Vec<UserCounts>,
+    user_indexes: HashMap<Option<Arc<str>>, usize, FixedState>,
+    /// The latest connection whose user was beyond its share. Its further steps are dropped without a lookup.
+    refused: Option<ConnectionId>,
     dropped_count: u64,
     /// Consumers and pollers, which get records long after their commands.
     kept: Clients,
@@ -230,7 +246,7 @@ impl Tracer {
         }
         self.last_us = (self.last_us + 1).max(self.now_ms * 1_000);
         let Some(at) = self.span_of(object, step) else { return self.dropped_count += 1 };
-        let runs = &mut self.spans[at].runs;
+        let Span { runs, user_index, .. } = &mut self.spans[at];
         match runs.last_mut() {
             Some(last) if last.offsets.end == offsets.start && object.index.is_some() => {
                 last.offsets.end = offsets.end;
@@ -238,8 +254,12 @@ impl Tracer {
                     last.at_us = self.last_us;
                 }
             }
-            _ if self.run_count >= RUNS_MAX => self.dropped_count += 1,
             _ => {
+                let own = &mut self.user_counts[*user_index].run_count;
+                if !RUNS_MAX.admits(Usage { total: self.run_count, own: *own }) {
+                    return self.dropped_count += 1;
+                }
+                *own += 1;
                 let message_id = id.map(|id| String::from_utf8_lossy(&id[..id.len().min(ID_BYTES_MAX)]).into_owned());
                 runs.push(Run { offsets, at_us: self.last_us, message_id });
                 self.run_count += 1;
@@ -269,12 +289,24 @@ impl Tracer {
 
     #[cold]
     fn open_span(&mut self, slot: usize, object: Object<'_>, step: Step<'_>) -> Option<usize> {
-        if self.spans.len() >= SPANS_MAX || self.run_count >= RUNS_MAX {
+        if self.refused == Some(step.connection) {
             return None;
         }
         let Object { namespace, partition, name, index } = object;
         let Step { event, connection, group } = step;
-        let principal = self.passing.iter().chain([&self.kept]).find_map(|clients| clients.get(&connection)).cloned();
+        let principal = self.passing.iter().chain([&self.kept]).find_map(|clients| clients.get(&connection));
+        let user = principal.and_then(Principal::owner).cloned();
+        let own = self.user_indexes.get(&user).map(|at| self.user_counts[*at]).unwrap_or_default();
+        if !SPANS_MAX.admits(Usage { total: self.spans.len() as u64, own: own.span_count })
+            || !RUNS_MAX.admits(Usage { total: self.run_count, own: own.run_count })
+        {
+            self.refused = Some(connection);
+            return None;
+        }
+        let user_index = *self.user_indexes.entry(user).or_insert(self.user_counts.len());
+        self.user_counts.resize(self.user_indexes.len(), UserCounts::default());
+        self.user_counts[user_index].span_count += 1;
+        let principal = principal.cloned();
         let is_of_target = self.running(namespace).any(|target| *target == Target::Connection(connection));
         let name = name.clone();
         let group = group.cloned();
@@ -290,6 +322,7 @@ impl Tracer {
             group,
             is_of_target,
             runs,
+            user_index,
         });
         self.span_slots.resize(SPAN_SLOTS, 0);
         self.span_slots[slot] = (self.spans.len() - 1) as u16;
@@ -301,8 +334,35 @@ impl Tracer {
         self.passing[1] = std::mem::take(&mut self.passing[0]);
         self.client_slots.clear();
         self.run_count = 0;
+        self.user_counts.clear();
+        self.user_indexes.clear();
+        self.refused = None;
         let spans = std::mem::take(&mut self.spans);
         let dropped_count = std::mem::take(&mut self.dropped_count);
         Harvest { spans, dropped_count, is_under_pressure: false }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_user_takes_neither_all_spans_nor_all_runs_of_a_harvest() {
+        let mut tracer = Tracer { is_on: true, ..Tracer::default() };
+        for (partition_count, expected) in [(10_000, [819, 164]), (1, [6_553, 1_311])] {
+            let counts = [(ConnectionId(1), "eve"), (ConnectionId(2), "ann")].map(|(connection, user)| {
+                tracer.meet(connection, &Principal::with_rules(user, []));
+                let before = tracer.run_count;
+                for number in 0..10_000 {
+                    let partition = PartitionId(number % partition_count);
+                    let object = Object { namespace: NamespaceId(0), partition, name: &"t".into(), index: Some(0) };
+                    tracer.record(object, Step::of(Event::Delivered, connection), 0..1, None);
+                }
+                tracer.run_count - before
+            });
+            assert_eq!(counts, expected);
+            tracer.harvest(Now { wall_ms: 0, mono_us: 0 });
+        }
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decisions that act, delays and recalls on any topic, source names, and two-step acknowledgements.
 
-use super::client::{WRITER, batch, binding, exchange, queue, route, send, topic};
+use super::client::{WRITER, ask_as, batch, binding, exchange, queue, route, send, topic};
 use super::queue_leases::{ruled, to};
 use super::system::{System, ctx};
 use crate::api::command::{Command, Ctx, Origin};
@@ -12,7 +12,8 @@ use crate::auth::Principal;
 use crate::ledger::queue::{Overflow, Settings};
 use crate::routing::{Arguments, BindError};
 use crate::tables::recalls::{RECALLS, Recalls};
-use model::NamespaceId;
+use model::batch::{NewRecord, Numbering};
+use model::{NamespaceId, ShardId};
 
 /// A topic `t` of three partitions, bound to a queue `q`.
 fn bound() -> System {
@@ -95,6 +96,25 @@ fn an_atomic_act_stores_all_routes_or_names_each_route_that_fails() {
     assert!(matches!(&system.counter().results[1], Reply::Committed(Ok(routed)) if routed.len() == 4));
     system.crash(0);
     assert_eq!([system.take_all("q"), system.take_all("two")].concat(), ["a", "b", "d"]);
+}
+
+#[test]
+fn neither_one_user_nor_the_long_delays_take_all_short_delays_of_a_namespace() {
+    let mut system = bound();
+    let record = NewRecord { timestamp_ms: 0, key: None, value: Some("x".into()), headers: Vec::new() };
+    let batch = model::batch::build(&vec![record; 100], Numbering::NONE);
+    let accepted_count = |system: &mut System, user, delay_ms| {
+        let ctx = Ctx { principal: Principal::trusted(user), ..ctx(1) };
+        let route = Route { delay_ms: Some(delay_ms), insists_on_delay: true, batch: batch.clone(), ..route("", "q") };
+        let replies = (0..60).map(|_| ask_as(system, &ctx, ShardId(0), send(route.clone())));
+        100 * replies.filter(|reply| matches!(reply, Reply::Routed(Ok(_)))).count()
+    };
+    assert_eq!(["eve", "ann"].map(|user| accepted_count(&mut system, user, 100)), [4_000, 800]);
+    // The interval queue of the long delays opens 2 s before they are due.
+    system.advance(4_000 - system.now.wall_ms % 2_000);
+    assert_eq!(accepted_count(&mut system, "eve", 10_000), 6_000);
+    system.advance(9_000);
+    assert_eq!(accepted_count(&mut system, "ann", 100), 800);
 }
 
 #[test]

@@ -5,11 +5,12 @@
 use kernel::api::command::TopicSettings;
 use kernel::telemetry::refusal::cut;
 use model::ConnectionId;
+use model::shares::UsageByOwner;
 use ops::admin::trace::TraceGap;
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 
 /// The node's part in both topics.
@@ -62,7 +63,7 @@ pub(super) struct Progress {
     pub(super) harvested_ms: u64,
     /// The monotonic second of `spent_bytes`.
     pub(super) second: u64,
-    pub(super) spent_bytes: usize,
+    pub(super) spent_bytes: UsageByOwner<Option<Arc<str>>>,
     pub(super) gap: Option<TraceGap>,
 }
 

@@ -13,16 +13,18 @@ use kernel::ledger::queue::SettleReason;
 use kernel::telemetry::refusal::cut;
 use kernel::telemetry::trace::{BROKER, Event, Span};
 use model::batch::NewRecord;
+use model::shares::{Share, SharedLimit, UsageByOwner};
 use ops::admin::trace::{GAP_KEY, StoredSpan, TraceActor, TraceGap, connection_key, object_key};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node stores at most this much in each second. Further spans are dropped.
-const SECOND_BYTES_MAX: usize = 256 * 1024;
+/// A node stores at most this much in each second. Spans beyond a user's share are dropped.
+const SECOND_BYTES_MAX: SharedLimit = SharedLimit::new(256 * 1024 - GAP_BYTES);
 /// The framing of a record and its further key, rounded up.
-const RECORD_OVERHEAD_BYTES: usize = 64;
+const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// This much stays free for a gap and the header of the batch.
-const GAP_BYTES: usize = 256;
+const GAP_BYTES: u64 = 256;
 /// A longer span becomes several records, so that the budget can cut the span.
 const RECORD_RUNS_MAX: usize = 256;
 
@@ -52,7 +54,7 @@ async fn store(node: Arc<Node>) {
     let now = node.clock.now();
     let from_ms = std::mem::replace(&mut progress.harvested_ms, now.wall_ms);
     if std::mem::replace(&mut progress.second, now.mono_us / 1_000_000) != now.mono_us / 1_000_000 {
-        progress.spent_bytes = 0;
+        progress.spent_bytes = UsageByOwner::new();
     }
     let is_under_pressure = harvests.iter().any(|harvest| harvest.is_under_pressure);
     let mut dropped_count: u64 = harvests.iter().map(|harvest| harvest.dropped_count).sum();
@@ -62,15 +64,20 @@ async fn store(node: Arc<Node>) {
     spans.sort_by_key(|span| span.index.is_some() && !span.is_of_target);
     let mut records = Vec::new();
     let mut step_count = 0;
-    let mut has_capacity = !is_under_pressure;
+    let mut refused_users = BTreeSet::new();
     for (span, runs) in spans.iter().flat_map(|span| span.runs.chunks(RECORD_RUNS_MAX).map(move |runs| (span, runs))) {
+        let user = span.principal.as_ref().and_then(|principal| principal.owner());
+        let mut has_capacity = !is_under_pressure && !refused_users.contains(&user);
         if has_capacity {
             let record = span_record(&node, config.node_id, now.wall_ms, span, runs);
-            let bytes = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
-            has_capacity = progress.spent_bytes + bytes + RECORD_OVERHEAD_BYTES + GAP_BYTES <= SECOND_BYTES_MAX;
+            let parts = record.key.iter().chain(&record.value);
+            let bytes = parts.map(|part| part.len() as u64).sum::<u64>() + RECORD_OVERHEAD_BYTES;
+            let fits = |usage| SECOND_BYTES_MAX.fits(Share::USER, usage, bytes);
+            has_capacity = progress.spent_bytes.add_if(user.cloned(), bytes, fits);
             if has_capacity {
-                progress.spent_bytes += bytes + RECORD_OVERHEAD_BYTES;
                 records.push(record);
+            } else {
+                refused_users.insert(user);
             }
         }
         *(if has_capacity { &mut step_count } else { &mut dropped_count }) += runs.len() as u64;

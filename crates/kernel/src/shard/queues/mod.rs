@@ -62,7 +62,7 @@ use model::batch::Batch;
 use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId};
-use publish::delays::Intervals;
+use publish::delays::{Intervals, ShortDelays};
 use publish::fanout::Fanouts;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -108,6 +108,7 @@ pub(super) struct Queues {
     totals: inspect::stats::Totals,
     /// The existing delay interval queues (`publish/delays.rs`).
     intervals: Intervals,
+    short_delays: ShortDelays,
     /// Cached records for queues whose next records are on disk.
     chunks: ColdRecordCache,
     /// Queues with a disk read in flight.

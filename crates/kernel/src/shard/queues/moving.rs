@@ -110,6 +110,7 @@ impl QueueOps<'_> {
             reservations: _,
             awaiting_validation: _,
             // Caches, and work that has ended by now.
+            short_delays: _,
             chunks: _,
             full: _,
             ttl_extension_ms: _,

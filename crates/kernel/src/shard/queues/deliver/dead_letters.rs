@@ -32,7 +32,7 @@ use crate::journal::RecordBytes;
 use crate::ledger::queue::{Handle, RecordLookup, SettleReason};
 use crate::shard::queues::publish::admission::WhenFull;
 use crate::shard::queues::publish::copies::{ChosenPartition, Conversions, Passing, QueueCopy};
-use crate::shard::queues::publish::delays::{self, DelayTarget};
+use crate::shard::queues::publish::delays::{self, DelaySource, DelayTarget};
 use crate::shard::queues::publish::intake::{OUTCOME_BYTES, QUEUED_BYTES_MAX, QueueBatch, batch_of_one};
 use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::store::records::FoundRecord;
@@ -314,7 +314,7 @@ impl QueueOps<'_> {
         let Letter { queues, due_ms, .. } = letter;
         let incoming = letter.batch(origin);
         match (due_ms, &queues[..]) {
-            (Some(due_ms), [held]) => self.append_held(now, *held, *due_ms, incoming),
+            (Some(due_ms), [held]) => self.append_held(now, *held, None, *due_ms, incoming),
             _ => self.append_to_each(now, queues, incoming, when_full),
         };
         if let Some(conversions) = &letter.conversions {
@@ -405,7 +405,8 @@ impl QueueOps<'_> {
     ) -> Option<Disposition> {
         let fields = record.without_first_header();
         let batch = batch_of_one(&Record::of(&fields, record.timestamp_ms)?, origin);
-        Some(match self.place_delayed(now, internal, Some(interval), due_ms, record_meta, &batch) {
+        let from = DelaySource::IntervalQueue(interval);
+        Some(match self.place_delayed(now, internal, from, due_ms, record_meta, &batch) {
             Ok((DelayTarget { queue, due_ms, .. }, batch)) => {
                 let queues = vec![queue];
                 Disposition::Goes(Letter { batch, queues, priority: 0, chosen: None, due_ms, conversions: None })

@@ -34,9 +34,9 @@
 //!
 //! An interval queue that is damaged, or that fails ten reads, keeps its records and blocks no other queue.
 //!
-//! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. At the limit,
-//! short-delay publishes are rejected and interval queues wait; `held` itself never waits. Only disk space limits
-//! interval queues.
+//! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. Beyond a user's
+//! share, its short-delay publishes are rejected. The interval queues together count as one more user, and wait beyond
+//! their share; `held` itself never waits. Only disk space limits interval queues.
 
 use super::admission::WhenFull;
 use super::intake::QueueBatch;
@@ -55,11 +55,13 @@ use crate::tables::delay_counts::{DELAY_COUNTS, DelayCount, DelayCounts};
 use crate::tables::recalls::{RECALLS, Recalled, Recalls};
 use crate::telemetry::drops::DropReason;
 use model::batch::{self, Batch, Records};
+use model::shares::{SharedLimit, Usage, UsageByOwner};
 use model::{Lsn, NamespaceId, Now, PartitionId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const HELD_MAX: u64 = 1_000_000;
+/// Unit tests have a lower limit, so that they can fill it without writing a million records.
+const HELD_MAX: SharedLimit = SharedLimit::new(if cfg!(test) { 5_000 } else { 1_000_000 });
 /// The lengths of the intervals.
 const WIDTHS_MS: [u64; 2] = [2_000, 8_192_000];
 
@@ -92,7 +94,7 @@ pub(in crate::shard::queues) fn is_spent(live: &LiveQueue) -> bool {
 pub(in crate::shard::queues) struct Intervals(BTreeSet<(NamespaceId, u64, u64, PartitionId)>, FailedReads);
 
 /// The failed reads of each registered interval queue that has any.
-type FailedReads = std::collections::BTreeMap<PartitionId, u32>;
+type FailedReads = BTreeMap<PartitionId, u32>;
 
 /// After this many failed reads, an interval queue counts as damaged, and later interval queues stop waiting.
 const FAILED_READS_MAX: u32 = 10;
@@ -113,14 +115,47 @@ impl Intervals {
 
 const HELD: &str = "held";
 
+/// The records that each user has put into each `held` queue, by the second in which those records are due.
+///
+/// The ledger does not know the user of a record, so a count ends with its second. All records are due within a few
+/// seconds, which bounds the map and lets a restart forget the counts. After the wall clock jumps back, the records
+/// and their counts both stay longer. A count is capped at the depth of `held`, so it never refuses on its own.
+#[derive(Debug, Default)]
+pub(in crate::shard::queues) struct ShortDelays(BTreeMap<u64, UsageByOwner<HeldOwner>>);
+
+/// A `held` queue and a user. Records from interval queues have no user.
+type HeldOwner = (PartitionId, Option<Arc<str>>);
+
+impl ShortDelays {
+    fn add(&mut self, now: Now, owner: HeldOwner, due_ms: u64, count: u64) {
+        self.0.retain(|due_s, _| *due_s >= now.wall_ms / 1000);
+        self.0.entry(due_ms / 1000).or_default().add(owner, count);
+    }
+
+    /// Whether the owner may add to a `held` queue of `total` records.
+    fn admits(&self, now: Now, owner: &HeldOwner, total: u64) -> bool {
+        let own: u64 = self.0.range(now.wall_ms / 1000..).map(|(_, counts)| counts.of(owner).own).sum();
+        HELD_MAX.admits(Usage { total, own: own.min(total) })
+    }
+}
+
+/// The place from which delayed records come.
+#[derive(Clone, Copy)]
+pub(in crate::shard::queues) enum DelaySource<'a> {
+    Publisher(&'a Ctx),
+    IntervalQueue(&'a Queue),
+}
+
 /// The internal queue in which delayed records wait.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::shard::queues) struct DelayTarget {
     pub queue: PartitionId,
     /// The due time that the ledger tracks. `None` in an interval queue.
     pub due_ms: Option<u64>,
     /// The queue that counts the records as delayed.
     pub counted_by: Option<PartitionId>,
+    /// The user whose share of `held` the records take.
+    pub user: Option<Arc<str>>,
 }
 
 /// One interval of due times.
@@ -206,23 +241,27 @@ impl QueueOps<'_> {
         let keys = route.keys.clone();
         let record_meta =
             RecordMeta { arrival_ms, keys, priority: route.priority, later: Some(later), ..RecordMeta::default() };
-        self.place_delayed(now, twin_namespace(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
+        let from = DelaySource::Publisher(ctx);
+        self.place_delayed(now, twin_namespace(namespace), from, due_ms, &record_meta, &route.batch).map(Some)
     }
 
-    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the interval queue
-    /// that they leave.
+    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata.
     pub(in crate::shard::queues) fn place_delayed(
         &mut self,
         now: Now,
         internal: NamespaceId,
-        from: Option<&Queue>,
+        from: DelaySource<'_>,
         due_ms: u64,
         record_meta: &RecordMeta,
         batch: &Batch,
     ) -> Result<(DelayTarget, Batch), QueueError> {
         let [narrow_ms, _] = WIDTHS_MS;
-        let leaves_narrow =
-            from.and_then(|queue| Interval::named(&queue.name)).is_some_and(|interval| interval.width_ms == narrow_ms);
+        let (user, leaves_narrow) = match from {
+            DelaySource::Publisher(ctx) => (ctx.user().cloned(), false),
+            DelaySource::IntervalQueue(queue) => {
+                (None, Interval::named(&queue.name).is_some_and(|interval| interval.width_ms == narrow_ms))
+            }
+        };
         let is_behind_others = || self.queues.intervals.is_before(internal, narrow_ms, due_ms);
         let interval = Interval::of(now.wall_ms, due_ms)
             .or_else(|| is_behind_others().then(|| Interval::at(narrow_ms, due_ms)))
@@ -231,19 +270,23 @@ impl QueueOps<'_> {
             Some(interval) => self.held_queue(now, internal, &interval.name())?,
             None => self.held_queue(now, internal, HELD)?,
         };
-        if interval.is_none() && self.queue(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
-            let requester = crate::telemetry::refusal::Requester::default();
+        let held_count = || self.queue(queue).map_or(0, |live| live.ledger.depth().held);
+        if interval.is_none() && !self.queues.short_delays.admits(now, &(queue, user.clone()), held_count()) {
+            let requester = match from {
+                DelaySource::Publisher(ctx) => ctx.principal.requester(),
+                DelaySource::IntervalQueue(_) => crate::telemetry::refusal::Requester::default(),
+            };
             requester.refused(
                 "a delayed message",
                 "short delays of a vhost",
-                "refused: too many messages are due soon",
+                "refused: the share of the messages that are due soon is full",
             );
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         let record_meta = RecordMeta { expires_ms: interval.map(|interval| interval.opens_ms), ..record_meta.clone() };
         let batch = record_meta.attach_to(batch).ok_or(QueueError::Unsupported)?;
         let counted_by = record_meta.later.as_ref().and_then(|later| later.queue).map(|(id, _)| id);
-        Ok((DelayTarget { queue, due_ms: interval.is_none().then_some(due_ms), counted_by }, batch))
+        Ok((DelayTarget { queue, due_ms: interval.is_none().then_some(due_ms), counted_by, user }, batch))
     }
 
     /// The queue that a publish to the default topic names.
@@ -283,9 +326,9 @@ impl QueueOps<'_> {
     }
 
     /// Appends a delayed publish to its internal queue. The caller has reserved space in one frame.
-    pub(super) fn append_delayed(&mut self, now: Now, target: DelayTarget, incoming: QueueBatch<'_>) -> (Routed, Lsn) {
+    pub(super) fn append_delayed(&mut self, now: Now, target: &DelayTarget, incoming: QueueBatch<'_>) -> (Routed, Lsn) {
         let (routed, lsn) = match target.due_ms {
-            Some(due_ms) => self.append_held(now, target.queue, due_ms, incoming),
+            Some(due_ms) => self.append_held(now, target.queue, target.user.clone(), due_ms, incoming),
             None => self.append_to_each(now, &[target.queue], incoming, WhenFull::Exceed),
         };
         match target.counted_by.filter(|_| routed.queues > 0) {
@@ -430,9 +473,11 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         held: PartitionId,
+        user: Option<Arc<str>>,
         due_ms: u64,
         incoming: QueueBatch<'_>,
     ) -> (Routed, Lsn) {
+        self.queues.short_delays.add(now, (held, user), due_ms, incoming.batch.header().record_count as u64);
         let first = self.journal.state().partitions.get(held).map_or(0, |partition| partition.next.0);
         let (routed, _) = self.append_to_each(now, &[held], incoming, WhenFull::Exceed);
         let records =

@@ -271,7 +271,7 @@ impl QueueOps<'_> {
 
     /// Executes a plan. The caller has reserved space in one frame.
     pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
-        match plan.held {
+        match &plan.held {
             Some(target) => self.append_delayed(now, target, plan.batch()),
             None => self.append_planned(now, plan, WhenFull::Reject),
         }
