@@ -10,15 +10,16 @@
 
 use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence};
 use model::backoff::Backoff;
+use model::shares::{Share, SharedLimit, Usage, UsageByOwner};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One rule has at most this many pending or firing alerts in one namespace. Further objects are only counted.
-pub(super) const RULE_ALERTS_MAX: usize = 100;
-/// The same bound over all rules and namespaces. Nodes and shards always find room.
-const ALERTS_MAX: usize = 2_000;
+/// The pending or firing alerts of one rule in one namespace. Objects beyond their owner's share are only counted.
+const RULE_ALERTS_MAX: SharedLimit = SharedLimit::new(100);
+/// The same bound over all rules, of which each namespace has a share. Nodes and shards always find room.
+const ALERTS_MAX: SharedLimit = SharedLimit::new(2_000);
 /// A longer name loses its end, and gains a hash.
 const NAME_BYTES_MAX: usize = 255;
 /// Further alerts leave with the next round.
@@ -81,6 +82,9 @@ pub struct Object {
     /// The topics over which a group's value is counted; `None` for too many. The topics are no part of the identity.
     #[serde(default)]
     pub topics: Option<Vec<String>>,
+    /// The user whose share the object's alerts take, or empty. The owner is neither stored nor part of the identity.
+    #[serde(skip)]
+    pub owner: String,
 }
 
 /// One reading of a series.
@@ -162,8 +166,11 @@ pub(super) struct Machine {
     states: BTreeMap<Key, State>,
     /// The keys that this round has confirmed or could not judge.
     kept: BTreeSet<Key>,
-    /// Pending and firing alerts by rule and namespace.
-    counts: BTreeMap<(String, String), usize>,
+    /// The owner of each pending or firing alert. A stored alert has none until a round sees its object.
+    owners: BTreeMap<Key, String>,
+    /// Pending and firing alerts by rule and namespace, and then by owner.
+    counts: BTreeMap<(String, String), UsageByOwner<Option<String>>>,
+    namespace_counts: UsageByOwner<String>,
     deliveries: BTreeMap<String, Delivery>,
     /// The ids of the alerts that [`Machine::adopt`] has taken.
     adopted: BTreeSet<String>,
@@ -204,11 +211,16 @@ impl Object {
             protocol: String::new(),
             is_cut,
             topics: Some(Vec::new()),
+            owner: String::new(),
         }
     }
 
+    pub(super) fn owned_by(self, user: Option<&str>) -> Object {
+        Object { owner: user.unwrap_or_default().to_owned(), ..self }
+    }
+
     fn identity(&self) -> Object {
-        Object { topics: None, ..self.clone() }
+        Object { topics: None, owner: String::new(), ..self.clone() }
     }
 }
 
@@ -238,7 +250,9 @@ impl Machine {
             pending: BTreeMap::new(),
             states: own.map(|state| (state.key(), state)).collect(),
             kept: BTreeSet::new(),
+            owners: BTreeMap::new(),
             counts: BTreeMap::new(),
+            namespace_counts: UsageByOwner::new(),
             deliveries: BTreeMap::new(),
             adopted: BTreeSet::new(),
             left_out: 0,
@@ -255,8 +269,12 @@ impl Machine {
         (self.now_ms, self.rules, self.left_out) = (now_ms, rules, 0);
         self.kept.clear();
         self.counts.clear();
-        for (rule, object) in self.pending.keys().chain(self.states.keys()) {
-            *self.counts.entry((rule.clone(), object.namespace.clone())).or_default() += 1;
+        self.namespace_counts = UsageByOwner::new();
+        self.owners.retain(|key, _| self.pending.contains_key(key) || self.states.contains_key(key));
+        for key @ (rule, object) in self.pending.keys().chain(self.states.keys()) {
+            let owner = self.owners.get(key).cloned();
+            self.counts.entry((rule.clone(), object.namespace.clone())).or_default().add(owner, 1);
+            self.namespace_counts.add(object.namespace.clone(), 1);
         }
     }
 
@@ -271,7 +289,7 @@ impl Machine {
                 Value::Exactly(_) => {}
                 Value::AtLeast(_) | Value::Unknown => {
                     if self.states.contains_key(&key()) {
-                        self.kept.insert(key());
+                        self.keep(key(), object);
                     }
                 }
             }
@@ -283,14 +301,14 @@ impl Machine {
         let now_ms = self.now_ms;
         let key = (rule.name.clone(), object.identity());
         if self.states.get(&key).is_some_and(|state| state.resolved_ms.is_none()) {
-            self.kept.insert(key);
+            self.keep(key, object);
             return;
         }
-        if !self.pending.contains_key(&key) && !self.free_capacity(&key) {
+        if !self.pending.contains_key(&key) && !self.take_share(rule, object) {
             self.left_out += 1;
             return;
         }
-        self.kept.insert(key.clone());
+        self.keep(key.clone(), object);
         let pending = self.pending.entry(key.clone()).or_insert(Pending { since_ms: now_ms, first_value: value });
         // Rounds come a little early or late, and a duration of six rounds must not take seven.
         if now_ms.saturating_sub(pending.since_ms) < rule.duration_ms - (rule.duration_ms / 20).min(1000) {
@@ -318,14 +336,30 @@ impl Machine {
         self.states.insert(key, state);
     }
 
-    fn free_capacity(&mut self, (rule, object): &Key) -> bool {
-        let is_crowded = self.pending.len() + self.states.len() >= ALERTS_MAX && !object.namespace.is_empty();
-        if is_crowded {
-            return false;
+    fn keep(&mut self, key: Key, object: &Object) {
+        self.owners.insert(key.clone(), object.owner.clone());
+        self.kept.insert(key);
+    }
+
+    /// Counts a new alert. False if the object's owner or its namespace has used up its share.
+    fn take_share(&mut self, rule: &AlertRule, object: &Object) -> bool {
+        let counts = self.counts.entry((rule.name.clone(), object.namespace.clone())).or_default();
+        let owner = Some(object.owner.clone());
+        let Usage { total, own } = counts.of(&owner);
+        // Alerts of unknown owners count against everybody, or each restart would give a user another share.
+        let own = own + counts.of(&None).own;
+        let fits = if object.namespace.is_empty() {
+            // A user, a node or a shard has only one alert for each rule.
+            RULE_ALERTS_MAX.admits(Usage { total, own: 0 })
+        } else {
+            RULE_ALERTS_MAX.admits(Usage { total, own })
+                && ALERTS_MAX.fits(Share::NAMESPACE, self.namespace_counts.of(&object.namespace), 1)
+        };
+        if fits {
+            counts.add(owner, 1);
+            self.namespace_counts.add(object.namespace.clone(), 1);
         }
-        let count = self.counts.entry((rule.clone(), object.namespace.clone())).or_default();
-        *count += 1;
-        *count <= RULE_ALERTS_MAX
+        fits
     }
 
     /// Ends the round: resolves or suppresses the alerts that got no confirmation.

@@ -21,14 +21,16 @@ use kernel::telemetry::drops::{DropReason, Drops};
 use kernel::{Command, Reply};
 use model::ShardId;
 use model::format::Format;
+use model::shares::{SharedLimit, UsageByOwner};
 use sql_api::job::{self, Definition, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A smaller rate is never a surge.
 const SURGE_PER_S_MIN: f64 = 10.0;
-/// A round looks at the first message of this many queues in a namespace. Further queues count no dead letters.
-const DEAD_LETTER_QUEUES_MAX: usize = 256;
+/// A round looks at the first message of this many queues in a namespace. Queues beyond their owner's share count no
+/// dead letters.
+const DEAD_LETTER_QUEUES_MAX: SharedLimit = SharedLimit::new(256);
 /// An alert stores the names of its group's topics up to this size. Beyond, only administrators see the alert.
 const TOPICS_BYTES_MAX: usize = 1_000;
 /// A failure after this time was a timeout.
@@ -213,13 +215,13 @@ async fn read_home_shard(scope: &Scope, drops: &mut RecentDrops, observe: Observ
     let Census { triggers, webhooks, .. } = Census::of(&scope.host, &scope.name).await?;
     let now_ms = scope.host.now().wall_ms;
     for trigger in triggers {
-        let object = Object::new(ObjectKind::Trigger, &scope.name, &trigger.name);
+        let object = Object::new(ObjectKind::Trigger, &scope.name, &trigger.name).owned_by(trigger.owner.as_deref());
         let is_news = trigger.lost_at_ms.is_some_and(|at_ms| now_ms < at_ms + LOSS_MS);
         observe(Series::TriggerStopped, &object, flag(trigger.state == DeliveryState::Stopped));
         observe(Series::TriggerLost, &object, count(if is_news { trigger.lost } else { 0 }));
     }
     for webhook in webhooks {
-        let object = Object::new(ObjectKind::Webhook, &scope.name, &webhook.name);
+        let object = Object::new(ObjectKind::Webhook, &scope.name, &webhook.name).owned_by(webhook.owner.as_deref());
         observe(Series::WebhookStopped, &object, flag(webhook.state == DeliveryState::Stopped));
         observe(Series::WebhookFailing, &object, flag(webhook.state == DeliveryState::Failing));
     }
@@ -228,7 +230,8 @@ async fn read_home_shard(scope: &Scope, drops: &mut RecentDrops, observe: Observ
 
 async fn read_links(scope: &Scope, observe: Observer<'_>) -> Result<()> {
     for link in links_of(scope).await? {
-        let object = Object::new(ObjectKind::Link, &scope.name, &link.name);
+        let object =
+            Object::new(ObjectKind::Link, &scope.name, &link.name).owned_by(link.definition.local_user.as_deref());
         observe(Series::LinkLag, &object, count(link.lag_ms.unwrap_or(0) / 1000));
         observe(Series::LinkBroken, &object, flag(link.state == LinkState::Broken));
         let is_news = link.missed_at_ms.is_some_and(|at_ms| scope.host.now().wall_ms < at_ms + LOSS_MS);
@@ -250,7 +253,8 @@ async fn read_jobs(home_shards: &HomeShards, home_shard: ShardId, observe: Obser
         topics.push(topic);
         let fits = topics.iter().map(|topic| topic.len() + 3).sum::<usize>() <= TOPICS_BYTES_MAX;
         let kind = if kind == job::Kind::Table { ObjectKind::Table } else { ObjectKind::Job };
-        let object = Object { topics: fits.then_some(topics), ..Object::new(kind, &namespace, &job.name) };
+        let object =
+            Object { topics: fits.then_some(topics), owner: job.owner, ..Object::new(kind, &namespace, &job.name) };
         observe(Series::SqlJobFailed, &object, flag(job.state == Some(State::Failed)));
         observe(Series::SqlJobWaiting, &object, flag(matches!(job.state, Some(State::Waiting | State::Starting))));
     }
@@ -260,6 +264,7 @@ async fn read_jobs(home_shards: &HomeShards, home_shard: ShardId, observe: Obser
 async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {
     let mut groups = visible_groups(scope, None).await?;
     let records = count_lags(scope, &mut groups).await?;
+    let catalog = scope.catalog();
     for group in groups {
         let age = match (group.lag_seconds, group.lag_seconds_is_minimum) {
             (Some(seconds), false) => count(seconds),
@@ -268,11 +273,14 @@ async fn read_groups(scope: &Scope, observe: Observer<'_>) -> Result<()> {
         };
         let object =
             Object { protocol: group.protocol, ..Object::new(ObjectKind::Group, &scope.name, &group.group_id) };
-        observe(Series::Members, &object, count(group.member_count.into()));
         let first: (Arc<str>, Arc<str>) = (group.group_id.as_str().into(), "".into());
         let pairs = records.range(&first..).map(|(pair, _)| pair).take_while(|(id, _)| *id == first.0);
         let topics: Vec<String> = pairs.map(|(_, topic)| topic.to_string()).collect();
         let fits = topics.iter().map(|topic| topic.len() + 3).sum::<usize>() <= TOPICS_BYTES_MAX;
+        // A group has no owner, so the groups on one user's topics take that user's share.
+        let first_topic = topics.first().and_then(|name| catalog.by_name(&scope.ctx, name));
+        let object = object.owned_by(first_topic.and_then(|topic| topic.owner.as_deref()));
+        observe(Series::Members, &object, count(group.member_count.into()));
         let object = Object { topics: fits.then_some(topics), ..object };
         observe(Series::Lag, &object, group.lag.map_or(Value::Unknown, count));
         observe(Series::LagSeconds, &object, age);
@@ -284,7 +292,7 @@ fn read_topics(scope: &Scope, observe: Observer<'_>) {
     let catalog = scope.catalog();
     let arrivals = scope.host.history().lock().arrivals(Kind::Topic, scope.ctx.namespace);
     for topic in catalog.topics(&scope.ctx) {
-        let object = Object::new(ObjectKind::Topic, &scope.name, &topic.name);
+        let object = Object::new(ObjectKind::Topic, &scope.name, &topic.name).owned_by(topic.owner.as_deref());
         let arrivals = arrivals.of(&topic.name);
         read_traffic(&object, arrivals, observe);
         if names_dead_letters(&topic.name) {
@@ -306,12 +314,13 @@ async fn read_queues(scope: &Scope, drops: &mut RecentDrops, observe: Observer<'
     };
     let mut pager = scope.queues();
     let mut candidates = Vec::new();
+    let mut candidate_counts = UsageByOwner::new();
     let mut has_source = false;
     while let Some(page) = pager.next().await? {
         for stats in page {
             let name = &stats.queue.name;
             let depth = &stats.depth;
-            let object = Object::new(ObjectKind::Queue, &scope.name, name);
+            let object = Object::new(ObjectKind::Queue, &scope.name, name).owned_by(stats.queue.owner.as_deref());
             let arrivals = arrivals.of(name);
             observe(Series::Backlog, &object, count(depth.ready + depth.leased + depth.held));
             read_traffic(&object, arrivals, observe);
@@ -328,19 +337,23 @@ async fn read_queues(scope: &Scope, drops: &mut RecentDrops, observe: Observer<'
             let is_end = stats.consumer_count == 0 && dead_letter.is_none();
             match arrivals {
                 None => observe(Series::DeadLetters, &object, Value::Unknown),
-                Some(Arrivals { count, .. }) if is_end && count > 0.0 => candidates.push((name.clone(), count)),
+                Some(Arrivals { count, .. }) if is_end && count > 0.0 => {
+                    if candidate_counts.add_if(object.owner.clone(), 1, |usage| DEAD_LETTER_QUEUES_MAX.admits(usage)) {
+                        candidates.push((name.clone(), object, count));
+                    }
+                }
                 Some(_) => {}
             }
         }
     }
-    for (name, count) in candidates.into_iter().filter(|_| has_source).take(DEAD_LETTER_QUEUES_MAX) {
+    for (name, object, count) in candidates.into_iter().filter(|_| has_source) {
         // An exchange may carry both dead letters and other messages, so only a message tells the queue's purpose.
-        let first = Browse { queue: name.clone(), from: 0, records_max: 1 };
+        let first = Browse { queue: name, from: 0, records_max: 1 };
         // The queue may have gone since the walk.
         if let Reply::Browsed(Ok(browsed)) = scope.ask(Command::Browse(first)).await?
             && browsed.records.iter().any(|record| record.delivery.deaths.is_some())
         {
-            observe(Series::DeadLetters, &Object::new(ObjectKind::Queue, &scope.name, &name), Value::Exactly(count));
+            observe(Series::DeadLetters, &object, Value::Exactly(count));
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The machine and the trends over virtual time. `polylog/tests/it/admin_http/alerts.rs` checks the formats.
 
-use super::machine::{Assignment, Machine, NotifyOutcome, Object, ObjectKind, RULE_ALERTS_MAX, Sight, Value};
+use super::machine::{Assignment, Machine, NotifyOutcome, Object, ObjectKind, Sight, Value};
 use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules};
 use super::store::text_of;
 use super::trends::{DiskTrend, TakeOvers};
@@ -183,8 +183,18 @@ fn a_flood_of_one_tenant_leaves_capacity_for_another_and_long_names_stay_apart()
     let names: Vec<_> = (0..150).map(|number| format!("eve:{}{number}", "é".repeat(500))).collect();
     let lags: Vec<_> = names.iter().map(String::as_str).chain(["ann:g"]).map(|name| (name, HIGH)).collect();
     world.rounds(2, &lags);
-    assert_eq!((world.machine.states().count(), world.machine.left_out), (RULE_ALERTS_MAX + 1, 50));
+    assert_eq!((world.machine.states().count(), world.machine.left_out), (100 + 1, 50));
     assert!(world.heard()[0].1.contains("+g") && world.machine.states().all(|state| state.object.name.len() <= 255));
+}
+
+#[test]
+fn many_rules_give_one_namespace_only_its_share_of_all_alerts() {
+    let rules = (0..30).map(|number| AlertRule::new(&number.to_string(), AlertSeries::LagSeconds)).collect();
+    let mut world = World { rules, ..World::new() };
+    let names: Vec<_> = (0..80).map(|number| format!("eve:{number}")).collect();
+    let lags: Vec<_> = names.iter().map(String::as_str).chain(["ann:g"]).map(|name| (name, HIGH)).collect();
+    world.round(&lags);
+    assert_eq!(world.machine.states().count(), 1_800 + 30);
 }
 
 #[test]
