@@ -183,7 +183,7 @@ fn a_flood_of_one_tenant_leaves_capacity_for_another_and_long_names_stay_apart()
     let names: Vec<_> = (0..150).map(|number| format!("eve:{}{number}", "é".repeat(500))).collect();
     let lags: Vec<_> = names.iter().map(String::as_str).chain(["ann:g"]).map(|name| (name, HIGH)).collect();
     world.rounds(2, &lags);
-    assert_eq!((world.machine.states().count(), world.machine.left_out), (100 + 1, 50));
+    assert_eq!((world.machine.states().count(), world.machine.left_out), (80 + 1, 70));
     assert!(world.heard()[0].1.contains("+g") && world.machine.states().all(|state| state.object.name.len() <= 255));
 }
 
