@@ -21,7 +21,7 @@ use kernel::{Command, Ctx, Reply};
 use model::ShardId;
 use model::batch::Record;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Keeps the ledgers of these groups apart from the ledgers of another protocol's group of the same name.
@@ -195,7 +195,12 @@ pub(super) async fn resolve(
     let receipts = receipts(request, &query)?;
     let shards: BTreeMap<_, _> = match place.find(call).await? {
         Found::Queue(queue) => [(queue.stats.queue.id, call.home_shard())].into(),
-        Found::Topic(topic) => topic.partitions.iter().map(|at| (at.partition, at.shard)).collect(),
+        Found::Topic(topic) => {
+            // The working set follows the size of the request, and not the width of the topic.
+            let named: BTreeSet<_> = receipts.iter().flatten().map(|receipt| receipt.partition).collect();
+            let places = topic.partitions.iter().filter(|at| named.contains(&at.partition));
+            places.map(|at| (at.partition, at.shard)).collect()
+        }
     };
     let mut by_shard: BTreeMap<ShardId, (Vec<usize>, Vec<Receipt>)> = BTreeMap::new();
     for (position, receipt) in receipts.iter().enumerate().filter_map(|(at, receipt)| Some((at, (*receipt)?))) {

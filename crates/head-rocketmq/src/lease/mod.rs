@@ -21,6 +21,7 @@ use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, Topic};
 use crate::traffic::Delivery;
 use bytes::Bytes;
+use contract::memory::SMALL_BYTES_MAX;
 use kernel::api::lease::{
     Acquire, Acquired, DeadLetters, HeaderValue, LeaseError, LedgerAction, LedgerStats, Manage, Order, Receipt,
     ReceiptError, Resolution, Resolve, Resolved, Start,
@@ -263,7 +264,11 @@ impl Broker {
     ) -> Result<Vec<LedgerStats>, Error> {
         let reader = self.acting_as(topic.ctx.clone());
         let submit = |run: &[Placement]| reader.ask(run[0].shard, manage(group, run, action));
-        let asks: Vec<_> = queues.chunk_by(|left, right| left.shard == right.shard).map(submit).collect();
+        let runs = || queues.chunk_by(|left, right| left.shard == right.shard);
+        // The stats of each queue exist in a reply and in the result. A small topic passes even when memory is full.
+        let bytes = runs().count() * OPENING_BYTES + queues.len() * 2 * size_of::<LedgerStats>();
+        let _working_set = self.memory.try_charge(bytes.saturating_sub(SMALL_BYTES_MAX))?;
+        let asks: Vec<_> = runs().map(submit).collect();
         let mut stats = Vec::new();
         for asked in asks {
             let Reply::Ledgers(ledgers) = asked.await else { return Err(Error::unexpected()) };
