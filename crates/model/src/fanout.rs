@@ -15,13 +15,24 @@ use crate::batch::{self, Batch, Builder, Numbering, Record, Records};
 pub const FANOUT_MAX: u32 = 10_000;
 /// The header of an event that holds its fan-out in decimal digits: the CloudEvents extension `fanout`.
 pub const HEADER: &[u8] = b"ce_fanout";
-/// Every event that a trigger or a webhook's reply has made carries this header.
-const HOPS_HEADER: &[u8] = b"ce_hops";
+/// Each trigger, webhook's reply and SQL job raises a record's hops. The step that would reach this number is refused.
+pub const HOPS_MAX: u32 = 16;
+/// Every record that such a step has made carries its hops in this header, in decimal digits.
+pub const HOPS_HEADER: &[u8] = b"ce_hops";
 
 /// The fan-out of an event, which is at least 1.
 pub fn of(record: &Record<'_>) -> u32 {
-    let stated = record.headers().find(|(name, _)| *name == HEADER).and_then(|(_, value)| value);
-    stated.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).unwrap_or(1).max(1)
+    read_number(record, HEADER).unwrap_or(1).max(1)
+}
+
+/// The value of [`HOPS_HEADER`], or 0.
+pub fn hops_of(record: &Record<'_>) -> u32 {
+    read_number(record, HOPS_HEADER).unwrap_or(0)
+}
+
+fn read_number(record: &Record<'_>, header: &[u8]) -> Option<u32> {
+    let (_, digits) = record.headers().find(|(name, _)| *name == header)?;
+    str::from_utf8(digits?).ok()?.parse().ok()
 }
 
 /// The fan-out of each of `copy_count` copies.
@@ -31,17 +42,26 @@ pub fn times(fanout: u32, copy_count: usize) -> u32 {
 
 /// Appends [`HEADER`] to the encoded headers of a record.
 pub fn write_header(headers: &mut Vec<u8>, fanout: u32) {
+    write_number(headers, HEADER, fanout);
+}
+
+/// Appends [`HOPS_HEADER`] to the encoded headers of a record.
+pub fn write_hops_header(headers: &mut Vec<u8>, hops: u32) {
+    write_number(headers, HOPS_HEADER, hops);
+}
+
+fn write_number(headers: &mut Vec<u8>, name: &[u8], number: u32) {
     let mut digits = [0; 10];
-    let digits = &mut digits[..=fanout.max(1).ilog10() as usize];
+    let digits = &mut digits[..=number.max(1).ilog10() as usize];
     for (exponent, digit) in (0..).zip(digits.iter_mut().rev()) {
-        *digit = b'0' + (fanout / 10_u32.pow(exponent) % 10) as u8;
+        *digit = b'0' + (number / 10_u32.pow(exponent) % 10) as u8;
     }
-    batch::write_header(headers, HEADER, Some(digits));
+    batch::write_header(headers, name, Some(digits));
 }
 
 /// Copies a batch of events for a route that makes `copy_count` copies of each event.
 ///
-/// `None` if the batch stays as it is: the route multiplies nothing, or the records have never passed a trigger.
+/// `None` if the batch stays as it is: the route multiplies nothing, or the records have no hops.
 pub fn multiplied(events: &Batch, copy_count: usize, numbering: Numbering) -> Option<Batch> {
     if copy_count < 2 {
         return None;

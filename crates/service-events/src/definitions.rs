@@ -25,8 +25,8 @@ pub const EVENTS: u8 = 152;
 /// Marks the records that the router and the sender write. The number is stored and never changes.
 pub const ORIGIN: Origin = Origin::of_head(EVENTS);
 
-/// Each pass through a trigger raises the attribute `hops`. The pass that would reach this number makes a dead letter.
-pub const HOPS_MAX: u32 = 16;
+pub use model::fanout::HOPS_MAX;
+
 pub const NAME_BYTES_MAX: usize = 128;
 pub const TARGETS_MAX: usize = 5;
 pub const TRIGGERS_PER_TOPIC_MAX: SharedLimit = SharedLimit::new(300);

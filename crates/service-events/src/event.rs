@@ -13,6 +13,7 @@ use chrono::{DateTime, SecondsFormat};
 use contract::cloud_event::{self as format, is_json};
 use model::batch::Record;
 use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE, PARTITION_KEY, Spelling, content_type_of};
+use model::fanout;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -97,14 +98,14 @@ impl<'a> Event<'a> {
         &self.event.data
     }
 
-    /// The value of [`HOPS`], or 0.
+    /// The value of [`HOPS`], or 0. A SQL job counts in headers, even if its row is an event in structured mode.
     pub fn hops(&self) -> u32 {
-        self.attribute(HOPS).and_then(|text| text.parse().ok()).unwrap_or(0)
+        self.attribute(HOPS).and_then(|text| text.parse().ok()).unwrap_or(0).max(fanout::hops_of(&self.record))
     }
 
     /// The value of [`FANOUT`], or 1.
     pub fn fanout(&self) -> u32 {
-        self.attribute(FANOUT).and_then(|text| text.parse().ok()).unwrap_or(1)
+        self.attribute(FANOUT).and_then(|text| text.parse().ok()).unwrap_or(1).max(fanout::of(&self.record))
     }
 
     /// The stored attributes and content type of a copy in binary mode, with this count of hops.
@@ -236,6 +237,13 @@ mod tests {
             "datacontenttype": "text/plain; charset=utf-8", "data": "hi",
         });
         assert_eq!(json, expected);
+    }
+
+    #[test]
+    fn a_structured_body_cannot_lower_the_counts_in_the_headers() {
+        let body = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","hops":1}"#;
+        let counts = with_event(body, &[("ce_hops", "7"), ("ce_fanout", "9")], |event| (event.hops(), event.fanout()));
+        assert_eq!(counts, (7, 9));
     }
 
     #[test]

@@ -138,7 +138,7 @@ impl Context {
     }
 
     pub fn output(&mut self, rows: Rows) -> Result<(), Stop> {
-        self.add_pending(bytes_of(&rows.batch))?;
+        self.add_pending(bytes_of(&rows.batch) + size_of_val(&rows.origins[..]))?;
         self.rows.push(rows);
         Ok(())
     }

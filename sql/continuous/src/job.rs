@@ -50,6 +50,8 @@ pub struct Rows {
     pub batch: RecordBatch,
     /// The keys of these rows have left an updating result. The other columns hold the last values.
     pub is_deletion: bool,
+    /// The record behind each row, as in [`Reject::origin`].
+    pub origins: Vec<Option<(usize, i32, i64)>>,
 }
 
 /// A record or a computed row that the job left out. A record appears once, even if several operators leave it out.

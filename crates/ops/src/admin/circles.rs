@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Refuses a SQL job or a trigger that closes a circle through a SQL job.
 //!
-//! A job's rows carry no count of hops, so such a circle would copy one record until the disk is full. Jobs and
+//! The count of hops would end such a circle, but only after it has copied every record many times. Jobs and
 //! triggers have separate coordinators, and only administration sees both.
 //!
 //! Must not know: what a job computes, or what a trigger matches.

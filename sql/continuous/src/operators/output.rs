@@ -4,7 +4,7 @@
 //! Owns: the decision that a key has left an updating result. Must not know: how the driver encodes rows.
 
 use crate::Stop;
-use crate::flow::{Flow, Origin, assemble};
+use crate::flow::{Flow, Origin, Tag, assemble};
 use crate::graph::{Next, Operator};
 use crate::job::Rows;
 use crate::state::Codec;
@@ -26,9 +26,14 @@ impl Output {
     }
 
     fn rows(&self, flow: &Flow) -> Result<Rows, Stop> {
+        let origin = |tag: &Tag| match tag.origin {
+            Origin::Record { input, partition, offset } => Some((usize::from(input), partition, offset)),
+            Origin::Derived | Origin::Replaced => None,
+        };
         Ok(Rows {
             batch: assemble(&self.schema, flow.batch.columns().to_vec(), flow.tags.len())?,
             is_deletion: is_replaced(flow),
+            origins: flow.tags.iter().map(origin).collect(),
         })
     }
 }

@@ -11,7 +11,7 @@ use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::*;
 use model::batch::write_header;
-use model::varint;
+use model::{fanout, varint};
 use schemas::Type;
 use serde_json::{Value, json};
 use sql_api::query::Failure;
@@ -250,7 +250,8 @@ impl Encoder {
         let Some(map) = self.system(SystemColumn::Headers, row).map(|column| column.as_map()) else { return };
         for at in span(map.value_offsets(), row) {
             let name = map.keys().as_string::<i32>().value(at);
-            let is_stale = name == schemas::VALUE_HEADER && !self.fields.is_empty();
+            let is_stale = name == schemas::VALUE_HEADER && !self.fields.is_empty()
+                || [fanout::HOPS_HEADER, fanout::HEADER].contains(&name.as_bytes());
             if !(is_stale || name == "subject" && self.system[SystemColumn::Subject as usize].is_some()) {
                 let value =
                     map.values().is_valid(at).then(|| topics::bytes_of(map.values().as_string::<i32>().value(at)));

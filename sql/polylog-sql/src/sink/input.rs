@@ -4,6 +4,7 @@
 //! Invariant: the job has seen every record before the positions, or the errors topic holds that record.
 //! The job stops if retention has removed a record that the job has not read.
 
+use super::hops::CopyCounts;
 use super::output::{Output, Rejection, quoted};
 use super::plan::PlannedInput;
 use super::state::Position;
@@ -167,7 +168,7 @@ impl Input {
     pub fn feed(&mut self, fetched: &Fetched, job: &mut Job, output: &mut Output) -> Result<(), Failure> {
         let partition = fetched.partition;
         let checked_offset = self.checked_offsets.get(&partition).copied().unwrap_or(0);
-        let Input { number, topic, fetcher, decoder, offsets, bad_rows, .. } = self;
+        let Input { number, is_lookup, topic, fetcher, decoder, offsets, bad_rows, .. } = self;
         let mut push = |decoder: &mut Decoder, offsets: &mut Vec<i64>, bad_rows: &mut Vec<usize>| {
             let mut batch = decoder.finish();
             if !bad_rows.is_empty() {
@@ -185,6 +186,11 @@ impl Input {
         let walked = fetcher.walk(fetched, |offset, record| {
             decoder.push(partition, offset, record).map_err(Broken)?;
             let is_new = offset >= checked_offset;
+            let copy_counts = CopyCounts::of(record);
+            // The record of a lookup table causes no row.
+            if !*is_lookup {
+                output.copy_counts.add((*number, partition, offset), copy_counts);
+            }
             if let Some(reason) = decoder.last_error() {
                 bad_rows.push(offsets.len());
                 let key = record.key.map(quoted);
@@ -193,9 +199,9 @@ impl Input {
                 let partition = Some(partition);
                 let offset = Some(offset);
                 if is_new {
-                    output
-                        .reject(&Rejection { reason, is_late: false, topic, partition, offset, key, value })
-                        .map_err(Broken)?;
+                    let rejection =
+                        Rejection { reason, is_late: false, topic, partition, offset, key, value, copy_counts };
+                    output.reject(&rejection).map_err(Broken)?;
                 }
             }
             offsets.push(offset);
@@ -262,6 +268,7 @@ impl Input {
                 offset: Some(offset),
                 key: record.and_then(|record| record.key).map(quoted),
                 value: record.and_then(|record| record.value).map(quoted),
+                copy_counts: record.map(CopyCounts::of).unwrap_or_default(),
             })
         };
         while let Some(first) = left.keys().next().copied() {

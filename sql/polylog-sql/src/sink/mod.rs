@@ -6,6 +6,7 @@
 //! process of the job and then reads the state, so each record takes effect once.
 
 mod encode;
+mod hops;
 mod input;
 mod output;
 mod plan;
@@ -132,7 +133,8 @@ impl Driver {
         let mut length = self.epoch / 10;
         loop {
             self.read(length.saturating_sub(began.elapsed()).min(report_every))?;
-            if began.elapsed() >= length || self.job.pending_bytes() > PENDING_BYTES_MAX {
+            let is_full = self.job.pending_bytes() > PENDING_BYTES_MAX || self.output.copy_counts.is_full();
+            if began.elapsed() >= length || is_full {
                 (began, length) = (Instant::now(), self.epoch);
                 self.commit()?;
             }
@@ -198,12 +200,14 @@ impl Driver {
     fn commit(&mut self) -> Result<(), Failure> {
         self.job.set_time(now_ms());
         let epoch = self.job.end_epoch().map_err(stopped)?;
+        self.output.copy_counts.close(&epoch);
         for reject in epoch.rejects.iter().filter(|reject| reject.origin.is_none()) {
             let value = reject.row.as_ref().map(|row| quoted(row.as_bytes()));
             self.output.reject(&Rejection {
                 reason: &reject.reason,
                 is_late: reject.is_late,
                 value,
+                copy_counts: self.output.copy_counts.of_record(None),
                 ..Rejection::default()
             })?;
         }
@@ -211,6 +215,7 @@ impl Driver {
             .iter()
             .try_for_each(|input| input.write_rejects(&epoch.rejects, &mut self.client, &mut self.output))?;
         epoch.rows.into_iter().try_for_each(|rows| self.output.rows(&rows, self.key.as_deref()))?;
+        self.output.copy_counts.clear();
         epoch.state.into_iter().try_for_each(|(key, value)| self.output.state(&key, value.as_deref()))?;
         let progress =
             Progress::new(self.inputs.iter().map(|it| (it.number, it.position())).collect(), self.output.counts);

@@ -2,8 +2,10 @@
 //! Everything that a job writes, inside one open transaction: results, rejected records, state and offsets.
 //!
 //! Invariant: a record that the job leaves out is in the errors topic when its offset commits, or the job has stopped.
+//! Only a record with [`CopyCounts::SPENT`] is merely counted.
 
 use super::encode::{Encoder, Parts};
+use super::hops::{CopyCounts, EpochCounts};
 use super::now_ms;
 use super::plan::{Encoding, Recipe};
 use super::state::{Counts, Progress, key_of};
@@ -38,6 +40,7 @@ pub struct Output {
     fails_on_error: bool,
     parts: Parts,
     pub counts: Counts,
+    pub copy_counts: EpochCounts,
     /// The transaction holds a record.
     pub is_open: bool,
 }
@@ -53,6 +56,9 @@ pub struct Rejection<'a> {
     pub key: Option<Cow<'a, str>>,
     /// The record's body, or a computed row as JSON.
     pub value: Option<Cow<'a, str>>,
+    /// The counts of the record that has caused the rejection.
+    #[serde(skip)]
+    pub copy_counts: CopyCounts,
 }
 
 pub fn quoted(bytes: &[u8]) -> Cow<'_, str> {
@@ -89,13 +95,23 @@ impl Output {
             fails_on_error: recipe.fails_on_error,
             parts: Parts::default(),
             counts: Counts::default(),
+            copy_counts: EpochCounts::default(),
             is_open: false,
         })
     }
 
-    fn add(&mut self, target: Target, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), Failure> {
+    fn add(
+        &mut self,
+        target: Target,
+        copy_counts: CopyCounts,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<(), Failure> {
         self.is_open = true;
-        let record = Outgoing { timestamp_ms: now_ms(), key, value, ..Outgoing::default() };
+        let headers = &mut self.parts.headers;
+        headers.clear();
+        let header_count = copy_counts.write(headers);
+        let record = Outgoing { timestamp_ms: now_ms(), key, value, headers: (header_count, headers), lane: 0 };
         self.producer.add(&mut self.client, target, record).map_err(failure_of)
     }
 
@@ -105,8 +121,12 @@ impl Output {
         // With its event time, a result from old records could fall to retention before anybody has read it.
         let mut parts = std::mem::take(&mut self.parts);
         let now_ms = now_ms();
-        for row in 0..rows.batch.num_rows() {
+        for (row, origin) in rows.origins.iter().enumerate() {
             encoder.encode(row, &mut parts);
+            let of_row = self.copy_counts.of_row(*origin);
+            if let Ok(copy_counts) = of_row {
+                parts.header_count += copy_counts.write(&mut parts.headers);
+            }
             let record = Outgoing {
                 timestamp_ms: parts.timestamp_ms.unwrap_or(now_ms).max(0),
                 key: parts.has_key.then_some(&parts.key),
@@ -115,11 +135,17 @@ impl Output {
                 lane: 0,
             };
             let bytes = parts.key.len() + record.value.map_or(0, <[u8]>::len) + parts.headers.len();
-            if bytes > RECORD_BYTES_MAX {
-                let reason = &format!("The result has {bytes} bytes, and a record holds {RECORD_BYTES_MAX}.");
+            if of_row.is_err() || bytes > RECORD_BYTES_MAX {
+                let of_record = self.copy_counts.of_record(*origin);
+                let (reason, copy_counts) = match of_row {
+                    Ok(_) => {
+                        (format!("The result has {bytes} bytes, and a record holds {RECORD_BYTES_MAX}."), of_record)
+                    }
+                    Err(reason) => (reason, of_record.at_limit()),
+                };
                 let key = record.key.map(quoted);
                 let value = record.value.map(quoted);
-                self.reject(&Rejection { reason, key, value, ..Rejection::default() })?;
+                self.reject(&Rejection { reason: &reason, key, value, copy_counts, ..Rejection::default() })?;
                 continue;
             }
             self.producer.add(&mut self.client, self.results, record).map_err(failure_of)?;
@@ -132,7 +158,7 @@ impl Output {
 
     /// Deletes a key of a view.
     pub fn forget_row(&mut self, key: &[u8]) -> Result<(), Failure> {
-        self.add(self.results, Some(key), None)
+        self.add(self.results, CopyCounts::default(), Some(key), None)
     }
 
     pub fn reject(&mut self, rejection: &Rejection<'_>) -> Result<(), Failure> {
@@ -150,18 +176,19 @@ impl Output {
             ));
         }
         *if rejection.is_late { &mut self.counts.late_records } else { &mut self.counts.bad_records } += 1;
+        let Some(copy_counts) = rejection.copy_counts.of_error() else { return Ok(()) };
         let reason = &quoted(rejection.reason.as_bytes());
         let shown = Rejection { reason, key: rejection.key.clone(), value: rejection.value.clone(), ..*rejection };
-        self.add(self.errors, None, Some(&serde_json::to_vec(&shown).expect("a rejection is plain data")))
+        self.add(self.errors, copy_counts, None, Some(&serde_json::to_vec(&shown).expect("a rejection is plain data")))
     }
 
     /// `key` is a whole key of the state topic.
     pub fn forget_state(&mut self, key: &[u8]) -> Result<(), Failure> {
-        self.add(self.state, Some(key), None)
+        self.add(self.state, CopyCounts::SPENT, Some(key), None)
     }
 
     pub fn state(&mut self, own_key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
-        self.add(self.state, Some(&key_of(self.job_id, own_key)), value)
+        self.add(self.state, CopyCounts::SPENT, Some(&key_of(self.job_id, own_key)), value)
     }
 
     /// Lets the readers of the job's topics go on, before the transaction's timeout does.

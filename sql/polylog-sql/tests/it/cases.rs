@@ -65,4 +65,4 @@ macro_rules! files {
     };
 }
 
-files!(columns decoding push_down sinks windows);
+files!(circles columns decoding push_down sinks windows);
