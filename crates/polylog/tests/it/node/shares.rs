@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One client cannot take what all clients share: the HTTP listeners, and the memory for working sets.
+//! One client cannot take what all clients share: the HTTP listeners, the memory for working sets, the broker's own
+//! logs, and the alerts.
 
 use super::samples::{samples_of, start};
-use crate::support::process::LONG;
+use crate::support::process::{LONG, Node, until};
 use rig::samples::{Client, Listeners, OWNER, Objects, Size, Template, Wire};
+use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -16,6 +18,19 @@ fn assert_served(address: SocketAddr, path: &str, authorization: &str, beside: &
     let mut status = [0; 12];
     stream.read_exact(&mut status).unwrap_or_else(|error| panic!("{path} beside {beside}: {error}"));
     assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200", "{path} beside {beside}");
+}
+
+/// Sends each request once for each number below `count`, as a user with rights only on its own names.
+fn repeat_as(listeners: &Listeners, user: &str, count: u64, requests: &[&str]) {
+    let mut client = Client::open(listeners, Wire::Http, Ipv4Addr::LOCALHOST).unwrap();
+    for (number, text) in (0..count).flat_map(|number| requests.iter().map(move |text| (number, text))) {
+        let request = Template::new(Wire::Http, text).request(Some(user), Size::Smallest, number);
+        client.call(&request, Instant::now() + LONG).unwrap().served().unwrap();
+    }
+}
+
+fn get(node: &Node, path: &str) -> Value {
+    rig::http::fetch(Some(node.http), &format!("GET {path}"), "").unwrap().parse().unwrap()
 }
 
 #[test]
@@ -82,6 +97,9 @@ fn a_small_request_about_a_wide_topic_pays_for_its_working_set() {
     assert_eq!(unpaid, [""; 0]);
     let refusal = call(Wire::Remoting, "208 topic=own-wide consumerGroup=own-progress").unwrap();
     assert!(refusal.to_string().contains("the broker is at a limit"), "{refusal}");
+    // A consumer's settings open a ledger for each queue, although their answer is small.
+    call(Wire::Grpc, "Telemetry open 2( 1:3 6( 1( 2=own-new ) 2( 1( 2=own-wide ) 2( 1:1 2=* ) ) ) )").unwrap();
+    node.logged(&[("object", "Telemetry"), ("message", "refused with the code 42900")]);
     call(Wire::Remoting, "29 topic=own-wide timestamp=1").unwrap().served().unwrap();
 }
 
@@ -99,4 +117,57 @@ fn one_user_cannot_take_all_traces_of_a_namespace() {
         (0..20).take_while(|number| requests.iter().all(|text| is_served(text, *number))).count()
     });
     assert_eq!(counts, [12, 3]);
+}
+
+#[test]
+fn one_user_cannot_take_all_alerts_of_a_rule_even_across_a_restart() {
+    let settings = [("POLYLOG_ALERTS_INTERVAL_MS", "100ms")];
+    let (dir, mut node, listeners) = start(&settings);
+    for (user, count) in [("eve", 110), ("zoe", 1)] {
+        listeners.add_user(user).unwrap();
+        repeat_as(&listeners, user, count, &["PUT /v1/queues/$u$n {}"]);
+    }
+    let rule = r#"{"series": "backlog", "below": true, "threshold": 1, "duration_ms": 0}"#;
+    rig::http::call(Some(node.http), "PUT /v1/alert-rules/empty", rule).unwrap();
+    let assert_shared = |node: &Node| {
+        let names = || get(node, "/v1/alerts?limit=1000").to_string();
+        let left_out = || rig::http::metric_sum(&node.get("/metrics").1, "polylog_alerts_left_out");
+        until(|| left_out() > Some(0.0) && names().contains("eve0"));
+        assert_eq!((left_out(), names().contains("zoe0")), (Some(30.0), true));
+    };
+    assert_shared(&node);
+    node.kill();
+    assert_shared(&Node::start_with(&dir.data(), &settings));
+}
+
+#[test]
+fn many_views_take_no_later_viewer_out_of_the_audit_log() {
+    let (_dir, node, listeners) = start(&[]);
+    let view =
+        ["PUT /v1/topics/$u$n {}", r#"POST /v1/topics/$u$n/records {"value":"x"}"#, "GET /v1/topics/$u$n/records"];
+    for (user, count) in [("eve", 201), ("ann", 1)] {
+        listeners.add_user(user).unwrap();
+        repeat_as(&listeners, user, count, &view);
+    }
+    assert_eq!(get(&node, "/v1/audit?kind=view&user=ann")["entries"][0]["object"], "topic ann0");
+}
+
+#[test]
+fn a_flood_of_steps_leaves_another_user_its_trace() {
+    let (_dir, node, listeners) = start(&[]);
+    ["eve", "ann"].into_iter().for_each(|user| listeners.add_user(user).unwrap());
+    let wide = format!("eve{}", "x".repeat(200));
+    repeat_as(&listeners, "eve", 1, &[&format!(r#"PUT /v1/topics/{wide} {{"partition_count":2000}}"#)]);
+    repeat_as(&listeners, "ann", 1, &["PUT /v1/topics/ann {}"]);
+    let deadline = Instant::now() + LONG;
+    let mut eve = Client::log_in(&listeners, Wire::Kafka, Ipv4Addr::LOCALHOST, "eve", deadline).unwrap();
+    let batches: Vec<_> = (0..2000).map(|partition| format!("{partition} ( batch=x ) ;")).collect();
+    let flood = Template::new(Wire::Kafka, &format!("0 v7 null -1i16 30000 [ '{wide} [ {} ] ; ]", batches.join(" ")));
+    // A second can end between the flood and the other user's step, so one round would prove little.
+    for offset in 0..3 {
+        eve.call(&flood.request(Some("eve"), Size::Smallest, 0), deadline).unwrap();
+        repeat_as(&listeners, "ann", 1, &[r#"POST /v1/topics/ann/records {"value":"x"}"#]);
+        until(|| get(&node, &format!("/v1/trace?topic=ann&offset={offset}")).to_string().contains("published"));
+    }
+    assert!(node.stat("polylog_system_entries_dropped_total{topic=\"trace\"}") > 0);
 }
