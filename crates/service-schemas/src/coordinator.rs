@@ -6,7 +6,7 @@
 use crate::RegistryError;
 use crate::changes::Change;
 use crate::requests::{
-    ChangeSettings, Delete, FIRST_CHANGE, GetSchema, GetSettings, GetSources, GetSubject, NextSettings,
+    ChangeSettings, Delete, FIRST_CHANGE, GetFingerprint, GetSchema, GetSettings, GetSources, GetSubject, NextSettings,
 };
 use crate::requests::{GetSummary, GetVersion, ListReferrers, ListSubjects, ListUses, Purge, Register, Request};
 use crate::shapes::NUMBER_MAX;
@@ -69,6 +69,10 @@ fn dispatch(change: &mut Change<'_>, input: &[u8]) -> Answered {
             let mut later = space.settings.range(from..);
             let found = later.find(|(name, _)| name.is_empty() || space.readable_settings(ctx, Some(name)).is_ok());
             Ok(found.map(|(name, settings)| (name.clone(), settings.clone())))
+        }),
+        GetFingerprint::NUMBER => serve(body, |GetFingerprint(id)| {
+            crate::rights::check_namespace(ctx)?;
+            Ok(space.schemas.get(&id).and_then(|schema| space.fingerprint(&schema.heading)).map(|(_, hash)| hash))
         }),
         Register::NUMBER => serve(body, |request: Register| change.register(request)),
         Delete::NUMBER => serve(body, |request: Delete| change.delete(&request)),
@@ -152,7 +156,11 @@ impl StateStore for Registry {
         }
     }
 
-    /// A forced promotion skips the ids of lost schemas. A primary that has stayed after a split has skipped none.
+    fn orphaned(&self, key: &[u8], value: Bytes) -> (u8, Bytes) {
+        let orphan = |(namespace, key)| Some(self.spaces.get(&namespace)?.orphaned(key, &value));
+        Key::decode(key).and_then(orphan).unwrap_or_default()
+    }
+
     fn restored(
         &self,
         key: Bytes,
@@ -160,18 +168,8 @@ impl StateStore for Registry {
         _: &dyn Fn(TopicId) -> Option<TopicId>,
     ) -> Result<Vec<KvPair>, String> {
         let (namespace, decoded) = Key::decode(&key).ok_or("the key is malformed")?;
-        let space = self.spaces.get(&namespace);
-        let fits = match decoded {
-            Key::Schema(id) => space.is_some_and(|space| id <= space.counters.last_id),
-            Key::Version(..) => serde_json::from_slice::<state::Entry>(&value)
-                .is_ok_and(|entry| space.is_some_and(|space| space.schemas.contains_key(&entry.id))),
-            Key::Counters | Key::Settings(_) => true,
-        };
-        if fits {
-            Ok(vec![KvPair { key, value: Some(value) }])
-        } else {
-            Err("this site has not reserved the schema's id; register it again".to_owned())
-        }
+        let value = self.spaces.get(&namespace).unwrap_or(&Space::default()).restored(decoded, &value)?;
+        Ok(vec![KvPair { key, value: Some(value) }])
     }
 
     fn apply(&mut self, pair: &KvPair) {

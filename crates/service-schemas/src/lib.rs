@@ -16,6 +16,7 @@
 mod changes;
 mod coordinator;
 mod error;
+mod orphans;
 mod queries;
 pub mod requests;
 mod rights;
@@ -27,5 +28,6 @@ mod tests;
 
 pub use coordinator::{Registry, SCHEMAS, coordinator, purge};
 pub use error::RegistryError;
+pub use orphans::orphaned_schema;
 pub use requests::Request;
 pub use rights::topic_of;

@@ -54,6 +54,7 @@ requests! {
     7: ListReferrers => Vec<u32>,
     8: GetSettings => Applied,
     9: NextSettings => Option<(String, Settings)>,
+    10: GetFingerprint => Option<u64>,
     64: Register => Version,
     65: Delete => Vec<u32>,
     66: ChangeSettings => Applied,
@@ -122,6 +123,10 @@ pub struct GetSettings(pub Option<String>);
 /// The first own settings from this subject on. The namespace's settings have the empty name. Needs format 5.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct NextSettings(pub String);
+
+/// The fingerprint of the schema with this id, as in [`crate::orphaned_schema`]. Needs format 5.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct GetFingerprint(pub u32);
 
 /// Adds a version, unless a live version has the same definition. The caller has compiled and compared the schema.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]

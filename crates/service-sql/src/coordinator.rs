@@ -17,6 +17,7 @@ use kernel::api::coordinator::{
 use kernel::api::live_state::HandoverState;
 use kernel::auth::{Access, CopyOf};
 use kernel::limits::capacity::{Bound, Capacity};
+use model::partitioner::stable_hash;
 use model::shares::Usage;
 use model::{NamespaceId, Now, TopicId};
 use sql_api::NO_WORKER;
@@ -302,15 +303,32 @@ impl StateStore for SqlJobs {
         store::definition_name(key)
     }
 
-    /// A job's state names offsets of the former primary, and only a new job starts without that state.
+    /// A job's state names offsets of the former primary, so the job gets a new id, as in a replay. It returns paused,
+    /// because a sink then writes its rows a second time.
     fn restored(
         &self,
-        _key: Bytes,
+        key: Bytes,
         value: Bytes,
-        _: &dyn Fn(TopicId) -> Option<TopicId>,
+        local_topic: &dyn Fn(TopicId) -> Option<TopicId>,
     ) -> Result<Vec<KvPair>, String> {
-        let fixed: Fixed = serde_json::from_slice(&value).map_err(|error| error.to_string())?;
-        Err(format!("{} must create it again. {}", fixed.owner.name, fixed.definition.statement))
+        // An id has 52 bits, so that it is exact in JSON.
+        let id = stable_hash(&[&key[..], &value].concat()) >> 12;
+        let (_, key) = Key::decode(&key).ok_or("the key is malformed")?;
+        let mut fixed: Fixed = serde_json::from_slice(&value).map_err(|error| error.to_string())?;
+        if let Some(topic) = &mut fixed.topic_id {
+            *topic = local_topic(TopicId(*topic)).ok_or("this site lacks the table's topic")?.0;
+        }
+        let Fixed { owner, definition, .. } = &fixed;
+        if owner.is_deleted(&self.access) {
+            return Err(format!("apply the changes of its owner {} first. {}", owner.name, definition.statement));
+        }
+        let is_restored = self.store.entries.get(&key).is_some_and(|own| own.fixed == fixed);
+        if !is_restored && self.create(&key, id, &fixed, &Capacity::default()).is_err() {
+            return Err(format!("its name or its topics are taken, or this site is full. {}", definition.statement));
+        }
+        let halt = (definition.kind != Kind::Source).then_some(Halt::Paused);
+        let reason = halt.map(|_| "restored from the orphans without its state; resuming it is a replay".to_owned());
+        Ok(vec![key.fix(&fixed), key.control(&JobControl { id, halt, reason, ..JobControl::default() })])
     }
 
     fn apply(&mut self, pair: &KvPair) {

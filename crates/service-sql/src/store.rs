@@ -105,7 +105,7 @@ impl Key {
         [&[kind][..], &self.namespace.0.to_be_bytes(), &[u8::from(*is_table)], text.as_bytes()].concat().into()
     }
 
-    fn decode(key: &[u8]) -> Option<(u8, Key)> {
+    pub fn decode(key: &[u8]) -> Option<(u8, Key)> {
         let (kind, rest) = key.split_first()?;
         let (namespace, rest) = rest.split_first_chunk()?;
         let (is_table, text) = rest.split_first()?;

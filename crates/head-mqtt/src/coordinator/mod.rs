@@ -326,6 +326,7 @@ impl Coordinator for Sessions {
     fn properties(&self) -> Properties {
         Properties {
             checks_capacity: true,
+            rewrites_definitions: true,
             original_of: Some(topic::original_of),
             key_words: Some(|exchange, keys| {
                 Some(format!("MQTT topic {}", topic::filter_of_rule(Some(exchange), Some(keys))?))
@@ -454,10 +455,23 @@ impl StateStore for Sessions {
             pairs::SESSION => "session",
             pairs::SUBSCRIPTION => "subscription",
             pairs::SHARE => "shared subscription",
+            RETAINED => "retained message",
             _ => return None,
         };
         let name = String::from_utf8_lossy(key.get(1 + size_of::<u64>()..)?).replace(char::is_control, "");
         Some(format!("MQTT {kind} {name}"))
+    }
+
+    fn restored(
+        &self,
+        key: Bytes,
+        value: Bytes,
+        _: &dyn Fn(model::TopicId) -> Option<model::TopicId>,
+    ) -> Result<Vec<KvPair>, String> {
+        if key.first() == Some(&RETAINED) && self.store.retained_bytes() + value.len() > self.retained_bytes_max {
+            return Err(format!("this site has reached {}", publishing::RETAINED_SETTING));
+        }
+        Ok(vec![KvPair { key, value: Some(value) }])
     }
 
     fn apply(&mut self, pair: &KvPair) {

@@ -20,7 +20,7 @@ use kernel::telemetry::refusal::Requester;
 use kernel::{Command, Reply};
 use model::NamespaceId;
 
-const RETAINED_SETTING: &str = "mqtt.retained_bytes_max";
+pub(super) const RETAINED_SETTING: &str = "mqtt.retained_bytes_max";
 
 /// The key of the key-value pair that a QoS 2 publish has until its PUBREL.
 pub(super) fn receipt(session: &Key, packet_id: u16) -> Key {

@@ -294,7 +294,9 @@ impl Owner {
                 state::Request::ListOrphans { .. }
                 | state::Request::ReadOrphans { .. }
                 | state::Request::OrphanDefinitions { .. }
-                | state::Request::RestoreDefinition(_)
+                | state::Request::RestoreDefinition { .. }
+                | state::Request::UnseenDefinitions { .. }
+                | state::Request::ResolveSplit
                 | state::Request::DropDefinitions
                 | state::Request::DropOrphans { .. } => Owner::HomeShard,
             },

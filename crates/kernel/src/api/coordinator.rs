@@ -123,6 +123,14 @@ pub trait StateStore: Any + Send {
         None
     }
 
+    /// A definition's rank among this store's orphans, which return in ascending order, and the value that
+    /// [`StateStore::restored`] will get. The site still has its own state, so the value can say what its ids mean.
+    ///
+    /// The default rank is the key's kind, because a store numbers an object before its parts.
+    fn orphaned(&self, key: &[u8], value: Bytes) -> (u8, Bytes) {
+        (key.first().copied().unwrap_or_default(), value)
+    }
+
     /// The pairs with which an orphaned definition joins this site, its own pair first. `local_topic` translates the id
     /// of a topic.
     ///
@@ -324,6 +332,9 @@ pub struct Properties {
     /// A mirror needs the pairs before the records that follow them, as with a schema. Other pairs wait for the
     /// records before them, because a pair may say that a record has been consumed.
     pub precedes_records: bool,
+    /// Clients' ordinary traffic rewrites the definitions, as a reconnect does with a session. A failback then keeps
+    /// only the new definitions as orphans, and not the changed ones.
+    pub rewrites_definitions: bool,
     /// The number of another coordinator that gets this coordinator's pairs as [`ShardChange::Followed`].
     pub follower: Option<u8>,
     /// Tells authorization which names hold the head's copies of other topics' records.

@@ -25,10 +25,12 @@ use super::access::{ADMINISTRATOR, Access, SUPERUSER, is_administrator};
 use super::entries::{AuthEntry, AuthEntryKey, Namespace, UserDefinition};
 use super::quotas::{Party, Subject};
 use super::registry::{self, Change, DEFAULT_NAMESPACE};
-use super::{Action, EVERYONE, Resource};
+use super::{Action, EVERYONE, Resource, audit};
 use crate::api::command::Ctx;
+use crate::format::v1::change;
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
+use model::partitioner::stable_hash;
 use model::{NamespaceId, base64, varint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -106,6 +108,20 @@ pub struct Imported {
     pub input: Option<Bytes>,
     /// The mirror has users of its own under these names. Those users, their grants and their rules stay as they are.
     pub kept: Vec<Arc<str>>,
+    /// The primary site has revoked a credential of these users, which stays valid here: see invariants 1 and 3.
+    pub outdated: Vec<Arc<str>>,
+    changes: Vec<Change>,
+}
+
+/// The effect of an orphaned user at the primary site.
+#[derive(Debug)]
+pub struct Restored {
+    /// Empty if this site agrees with the orphan.
+    pub changes: Vec<Change>,
+    /// The changes in words, without any secret.
+    pub summary: String,
+    /// The reason why the changes must not be made.
+    pub conflict: Option<&'static str>,
 }
 
 impl Export {
@@ -162,6 +178,7 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], chunk: &[u8]) -> Result<I
     }
     let mut changes = Vec::new();
     let mut kept = Vec::new();
+    let mut outdated = Vec::new();
     let mut shared_names = None;
     for (name, mut wanted) in by_name {
         let key = AuthEntryKey::User(name.clone());
@@ -172,7 +189,13 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], chunk: &[u8]) -> Result<I
             Some(there) => there.settings.get(FIRST_SITE) == Some(view.first_site(here)),
             None => here.settings.contains_key(FIRST_SITE),
         };
+        let has_revoked = here.zip(there).is_some_and(|(here, there)| {
+            is_same_user(here) && here.credentials.iter().any(|credential| !there.credentials.contains(credential))
+        });
         if here.is_some_and(|here| is_administrator(here) || !is_same_user(here)) {
+            if has_revoked {
+                outdated.push(name.clone());
+            }
             if !wanted.is_empty() {
                 kept.push(name);
             }
@@ -182,6 +205,9 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], chunk: &[u8]) -> Result<I
         let is_own = here.is_some_and(|here| *view.first_site(here) == view.site);
         let mut is_shared = || shared_names.get_or_insert_with(|| view.names_elsewhere()).contains(&name);
         let stays = if there.is_none() { here.is_some() && (is_own || is_shared()) } else { is_own && is_shared() };
+        if stays && has_revoked {
+            outdated.push(name.clone());
+        }
         if stays || (here.is_none() && there.is_none() && *name != *EVERYONE) {
             for entries in [&mut wanted, &mut present] {
                 entries.retain(|key, _| matches!(key, AuthEntryKey::Grant(..) | AuthEntryKey::Rule(..)));
@@ -193,7 +219,32 @@ pub fn import(ctx: &Ctx, access: &Access, site: &[u8], chunk: &[u8]) -> Result<I
         let differing = wanted.into_iter().filter(|(key, entry)| is_removed || present.get(key) != Some(entry));
         changes.extend(differing.map(|(key, entry)| (key, Some(entry))));
     }
-    Ok(Imported { input: view.ask(&changes), kept })
+    Ok(Imported { input: view.ask(&changes), kept, outdated, changes })
+}
+
+/// Compares an orphaned definition with this site's tables, under the rules of [`import`]. `None` if it is no user.
+///
+/// # Errors
+/// As for [`import`].
+pub fn restore(ctx: &Ctx, access: &Access, site: &[u8], orphan: &Bytes) -> Result<Option<Restored>, Error> {
+    let Ok(orphan) = change::Change::decode(orphan) else { return Ok(None) };
+    let Some(change::Change::User { name, chunk }) = orphan.unwrapped() else { return Ok(None) };
+    let Imported { changes, kept, outdated, .. } = import(ctx, access, site, &chunk)?;
+    let own = View::of(ctx, access, site)?.digest(&name);
+    let is_unchanged = match orphan {
+        change::Change::Changed { base, .. } => base.is_some() && base == own,
+        _ => own.is_none(),
+    };
+    let conflict = if !kept.is_empty() || !outdated.is_empty() {
+        Some("the account of that name belongs to this site, and no link may change it")
+    } else {
+        (!is_unchanged && !changes.is_empty()).then_some("both sites have changed it")
+    };
+    let words = changes.iter().map(|(key, entry)| {
+        let (object, change, values) = audit::describe(access, &[], key, entry.as_ref());
+        format!("{object} {change}{}", values.new.map(|new| format!(" ({new})")).unwrap_or_default())
+    });
+    Ok(Some(Restored { summary: Vec::from_iter(words).join("; "), changes, conflict }))
 }
 
 fn account_in<'a>(entries: &'a AuthEntries, key: &AuthEntryKey) -> Option<&'a UserDefinition> {
@@ -208,7 +259,7 @@ struct AuthChunk {
 }
 
 /// The access tables from the side of one namespace.
-struct View<'a> {
+pub(crate) struct View<'a> {
     access: &'a Access,
     id: NamespaceId,
     name: Arc<str>,
@@ -220,9 +271,57 @@ impl<'a> View<'a> {
         if !ctx.allows(Resource::Node, Action::Alter) {
             return Err(Error::Denied);
         }
-        let default = || (ctx.namespace == NamespaceId::DEFAULT).then(|| DEFAULT_NAMESPACE.into());
-        let name = access.namespace_name(ctx.namespace).cloned().or_else(default).ok_or(Error::NoNamespace)?;
-        Ok(View { access, id: ctx.namespace, name, site: base64::write_id(site).into() })
+        Ok(View::new(access, ctx.namespace).ok_or(Error::NoNamespace)?.at(site))
+    }
+
+    /// `None` if the namespace does not exist. A chunk also needs [`View::at`].
+    pub(crate) fn new(access: &'a Access, id: NamespaceId) -> Option<View<'a>> {
+        let default = || (id == NamespaceId::DEFAULT).then(|| DEFAULT_NAMESPACE.into());
+        Some(View { access, id, name: access.namespace_name(id).cloned().or_else(default)?, site: Arc::default() })
+    }
+
+    pub(crate) fn at(self, site: &[u8]) -> View<'a> {
+        View { site: base64::write_id(site).into(), ..self }
+    }
+
+    /// The next of the names of [`View::names_from`].
+    pub(crate) fn name_after(&self, name: Option<&Arc<str>>) -> Option<Arc<str>> {
+        name.map_or_else(|| Some(EVERYONE.into()), |name| self.access.next_name(self.id, Bound::Excluded(name)))
+    }
+
+    pub(crate) fn is_administrator(&self, name: &str) -> bool {
+        self.access.user(name).is_some_and(|account| is_administrator(account))
+    }
+
+    /// False for an account that has never left this site.
+    pub(crate) fn is_mirrored(&self, name: &str) -> bool {
+        self.access.user(name).is_none_or(|account| account.settings.contains_key(FIRST_SITE))
+    }
+
+    /// Covers a member's entries without the parts that a link translates, so it is equal at two level sites.
+    pub(crate) fn digest(&self, name: &Arc<str>) -> Option<u64> {
+        let anywhere = View { access: self.access, id: ANYWHERE, name: DEFAULT_NAMESPACE.into(), site: Arc::default() };
+        let has_quotas = **name == *EVERYONE || self.access.user(name).is_some();
+        let mut bytes = Vec::new();
+        put_text(&mut bytes, name);
+        for (key, mut entry) in self.entries_of(name) {
+            match &mut entry {
+                AuthEntry::Namespace(row) if row.settings.is_empty() => continue,
+                AuthEntry::Quota(_) if !has_quotas => continue,
+                AuthEntry::User(account) => {
+                    account.settings.extend([FIRST_SITE, NAMESPACE_SETTING].map(|it| (it.into(), "".into())))
+                }
+                _ => {}
+            }
+            let (key, entry) = anywhere.translated(&self.name, key, entry)?;
+            put_entry(&mut bytes, key, entry);
+        }
+        self.is_member(name).then(|| stable_hash(&bytes))
+    }
+
+    /// The chunk about one name. `None` for a user that is too large for a link, of which the link warns.
+    pub(crate) fn chunk_of(&self, name: &Arc<str>) -> Option<Bytes> {
+        self.export(name, Some(name)).ok().map(|(exported, _)| exported.chunk)
     }
 
     fn first_site<'b>(&'b self, account: &'b UserDefinition) -> &'b Arc<str> {
@@ -238,7 +337,7 @@ impl<'a> View<'a> {
         std::iter::successors(start, |name| self.access.next_name(self.id, Bound::Excluded(name)))
     }
 
-    fn is_member(&self, name: &str) -> bool {
+    pub(crate) fn is_member(&self, name: &str) -> bool {
         name == EVERYONE || self.access.grant(self.id, name).is_some() || self.access.rule_set(self.id, name).is_some()
     }
 

@@ -4,9 +4,10 @@
 //! [`Command`] and [`Reply`] contain those types, so the types' own files must not know either.
 
 use crate::api::command::{Command, Publish};
+use crate::api::coordinator::KvPair;
 use crate::api::origin::Origin;
 use crate::api::reply::Reply;
-use crate::format::v1::change::{FORK_KIND, PAIR_KIND, UNSEEN_DEFINITION_KIND};
+use crate::format::v1::change::{Change, FORK_KIND, HAS_USER_KIND, PAIR_KIND, UNSEEN_DEFINITION_KIND};
 use crate::mirror::{Answer, MirrorError, Request, copies, logs, state};
 
 impl copies::Request {
@@ -77,14 +78,24 @@ impl state::ChangeChunk {
     /// mirrored only since that format.
     pub fn needs_format_5(&self, stores: &[u8]) -> bool {
         match self.bytes[..] {
-            [UNSEEN_DEFINITION_KIND, ..] => true,
+            [HAS_USER_KIND, ..] => true,
             [PAIR_KIND, which, ..] => stores.contains(&which),
             _ => false,
         }
     }
 
-    /// False for the chunk that ends every comparison, even between equal sites.
+    /// False for the chunks that a comparison sends even if the mirror lacks nothing.
     pub fn changes_objects(&self) -> bool {
-        self.bytes.first() != Some(&FORK_KIND)
+        !matches!(self.bytes[..], [FORK_KIND | UNSEEN_DEFINITION_KIND, ..])
+    }
+}
+
+impl state::OrphanDefinition {
+    /// The definition's pair, if it belongs to `store`.
+    pub fn pair_of(&self, store: u8) -> Option<KvPair> {
+        match Change::decode(&self.chunk).ok()?.unwrapped()? {
+            Change::KvPair { which, pair, .. } if which == store => Some(pair),
+            _ => None,
+        }
     }
 }

@@ -33,6 +33,7 @@
 
 use crate::api::error::Full;
 use crate::api::queue::Route;
+use crate::mirror::SiteId;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{PartitionId, TopicId};
@@ -43,6 +44,8 @@ use std::sync::Arc;
 pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The largest chunk: one record, one key-value pair or one ledger. A page can exceed [`PAGE_BYTES`] by one chunk.
 pub const CHUNK_BYTES_MAX: usize = model::limits::BATCH_BYTES_MAX + 256 * 1024;
+/// The orphaned definitions on which records depend, such as schemas, have this number and higher ones.
+pub const RECORD_DEFINITIONS_FROM: u64 = 1 << 63;
 /// The first byte of a chunk that holds records.
 pub(crate) const RECORDS_KIND: u8 = 9;
 
@@ -74,11 +77,21 @@ pub enum Request {
     DropOrphans { id: PartitionId, before: u64 },
     /// In the home shard, from format 5 on: reads a page of the orphaned definitions, from this number on.
     OrphanDefinitions { from: u64 },
-    /// In a primary's home shard, from format 5 on: creates the object of [`OrphanDefinition::chunk`], and replaces
-    /// nothing. The chunk names an owner, so only an administrator may send it. Answered with `Done`.
-    RestoreDefinition(Bytes),
+    /// In a primary's home shard, from format 5 on: creates the object of [`OrphanDefinition::chunk`]. The chunk names
+    /// an owner, so only an administrator may send it. Answered with `Done`.
+    RestoreDefinition {
+        chunk: Bytes,
+        /// A message may replace one that has not changed here since the promotion. Nothing else is ever replaced.
+        applies_changes: bool,
+    },
     /// In the home shard, from format 5 on: deletes all orphaned definitions. Answered with `Done`.
     DropDefinitions,
+    /// In a primary's home shard, from format 5 on, between the last `Compare` and the first `Follow`: a `Page` that
+    /// tells the mirror which definitions and users to keep as orphans. An empty page is the end.
+    UnseenDefinitions { mirror: SiteId },
+    /// In a primary's home shard, from format 5 on: prepares the site to stay primary after a split, so that the other
+    /// site keeps its differences as orphans. A repeat does no harm. Answered with `Done`.
+    ResolveSplit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

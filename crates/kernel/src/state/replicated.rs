@@ -75,8 +75,6 @@ pub(crate) struct Marks {
     // Definitions, in the order in which they leave.
     /// The mirror's key-value pairs with a message that this site has never had.
     pub unseen: BTreeSet<(u8, Bytes)>,
-    /// The mirror's definitions that this site has never had, each as its encoded deletion.
-    pub unseen_definitions: Vec<Bytes>,
     pub routed_gone: BTreeSet<Arc<str>>,
     pub routed: BTreeSet<Arc<str>>,
     pub topics: BTreeSet<TopicId>,

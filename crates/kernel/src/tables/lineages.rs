@@ -266,6 +266,12 @@ impl Lineages {
         chunk.is_some_and(|(_, digests)| digests.as_chunks().0.binary_search_by_key(&digest, number).is_ok())
     }
 
+    /// All digests of [`Self::has_had`].
+    pub(crate) fn had(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
+        let rows = self.rows().range(Key::Had(namespace, 0)..=Key::Had(namespace, u64::MAX));
+        rows.flat_map(|(_, digests)| digests.as_chunks().0).map(|bytes| u64::from_le_bytes(*bytes))
+    }
+
     /// The key-value pairs of the latest forced promotion.
     pub(crate) fn forked_keys(&self, namespace: NamespaceId) -> Vec<Key> {
         let range = Key::Forked(namespace, Uid(0, 0))..=Key::Forked(namespace, Uid(u64::MAX, u64::MAX));

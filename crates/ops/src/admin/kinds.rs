@@ -83,13 +83,13 @@ macro_rules! kinds {
 kinds! {
     //                                      topic user  namespace file foreign backup mirror failback audit
     Setting           "settings"            Stays Stays Stays     yes  no      yes    no     no       yes;
-    Namespace         "namespaces"          Stays Stays Goes      yes  yes     yes    yes    no       yes;
-    User              "users"               Stays Goes  Stays     yes  yes     yes    yes    no       yes;
-    AccessKey         "access_keys"         Stays Goes  Stays     no   no      yes    yes    no       yes;
-    Rule              "rules"               Stays Goes  Goes      yes  yes     yes    yes    no       yes;
-    KeyPermission     "key_permissions"     Stays Goes  Goes      yes  yes     yes    yes    no       yes;
-    Permission        "permissions"         Stays Goes  Goes      yes  yes     yes    yes    no       yes;
-    Policy            "policies"            Stays Stays Goes      yes  yes     yes    yes    no       yes;
+    Namespace         "namespaces"          Stays Stays Goes      yes  yes     yes    yes    yes      yes;
+    User              "users"               Stays Goes  Stays     yes  yes     yes    yes    yes      yes;
+    AccessKey         "access_keys"         Stays Goes  Stays     no   no      yes    yes    yes      yes;
+    Rule              "rules"               Stays Goes  Goes      yes  yes     yes    yes    yes      yes;
+    KeyPermission     "key_permissions"     Stays Goes  Goes      yes  yes     yes    yes    yes      yes;
+    Permission        "permissions"         Stays Goes  Goes      yes  yes     yes    yes    yes      yes;
+    Policy            "policies"            Stays Stays Goes      yes  yes     yes    yes    yes      yes;
     DynamicConfig     "kafka_configs"       Stays Stays Goes      yes  no      yes    yes    yes      yes;
     Subject           "subjects"            Stays Stays Goes      yes  no      yes    yes    yes      yes;
     SchemaConfig      "schema_configs"      Stays Stays Goes      yes  no      yes    yes    yes      yes;
@@ -103,7 +103,7 @@ kinds! {
     Recording         "mqtt_recordings"     Goes  Stays Goes      yes  yes     yes    yes    yes      yes;
     CommandTopic      "mqtt_command_topics" Stays Stays Goes      yes  yes     yes    yes    yes      yes;
     Session           "mqtt_sessions"       Stays Stays Goes      no   no      yes    yes    yes      no;
-    RetainedMessage   "retained_messages"   Stays Stays Goes      no   no      yes    yes    no       no;
+    RetainedMessage   "retained_messages"   Stays Stays Goes      no   no      yes    yes    yes      no;
     BrokerSetting     "rocketmq_settings"   Stays Stays Goes      yes  no      yes    yes    yes      yes;
     SubscriptionGroup "rocketmq_groups"     Stays Stays Goes      yes  no      yes    yes    yes      yes;
     NameServerValue   "rocketmq_values"     Stays Stays Goes      no   no      yes    yes    yes      yes;
@@ -111,10 +111,10 @@ kinds! {
     TransactionalId   "transactional_ids"   Stays Stays Goes      no   no      yes    yes    no       no;
     DeduplicationId   "deduplication_ids"   Stays Stays Goes      no   no      yes    yes    no       no;
     Job               "jobs"                Stays Stays Goes      no   no      yes    yes    no       yes;
-    SqlObject         "sql_objects"         Stays Stops Goes      yes  no      yes    yes    no       yes;
-    Table             "tables"              Goes  Stops Goes      yes  no      yes    yes    no       yes;
+    SqlObject         "sql_objects"         Stays Stops Goes      yes  no      yes    yes    yes      yes;
+    Table             "tables"              Goes  Stops Goes      yes  no      yes    yes    yes      yes;
     Link              "links"               Stays Stays Goes      yes  yes     yes    no     no       yes;
-    Quota             "quotas"              Stays Goes  Stays     yes  no      yes    yes    no       yes;
+    Quota             "quotas"              Stays Goes  Stays     yes  no      yes    yes    yes      yes;
     AlertRule         "alert_rules"         Stays Stays Stays     yes  no      yes    no     no       yes;
     AlertChannel      "alert_channels"      Stays Stays Stays     yes  no      yes    no     no       yes;
     AlertSilence      "alert_silences"      Stays Stays Stays     no   no      yes    no     no       yes;

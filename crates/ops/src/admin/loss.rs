@@ -4,6 +4,7 @@
 //! Owns: the counts and their sentence. Must not know: how a client asks. No function here changes anything.
 
 use super::dead_letters::shapes::{JobKind, NewJob};
+use super::dialect::QueueDialect;
 use super::error::optional;
 use super::groups::GroupName;
 use super::links::ReleaseOrphans;
@@ -193,7 +194,15 @@ impl Admin {
         name: &str,
         new: Option<NewPolicy>,
     ) -> Result<Option<Loss>> {
-        let dialect = self.dialect_with_policy(namespace, kind, name, new)?;
+        self.dialect_shortening(namespace, self.dialect_with_policy(namespace, kind, name, new)?).await
+    }
+
+    /// Like [`Admin::policy_shortening`], for all policies of `dialect`.
+    pub(super) async fn dialect_shortening(
+        &self,
+        namespace: &str,
+        dialect: Arc<dyn QueueDialect>,
+    ) -> Result<Option<Loss>> {
         // A policy also changes the objects that its author cannot see.
         let scope = Scope::system(&self.host, namespace)?;
         let mut loss: Option<Loss> = None;

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// A namespace refuses more policies, both kinds counted together.
 const POLICIES_MAX: usize = 1_000;
-const PENDING: &str = "policies-pending";
+pub(super) const PENDING: &str = "policies-pending";
 /// A client may declare an object under the old policies during a round, so rounds repeat until one changes nothing.
 const ROUNDS_MAX: usize = 10;
 
@@ -169,7 +169,11 @@ impl Admin {
         self.enter(namespace)
     }
 
-    async fn change_policies<T>(&self, namespace: &str, edit: impl Fn(&mut Settings) -> Result<T>) -> Result<T> {
+    pub(super) async fn change_policies<T>(
+        &self,
+        namespace: &str,
+        edit: impl Fn(&mut Settings) -> Result<T>,
+    ) -> Result<T> {
         let _guard = self.host.lock(Lock::Policies).await;
         let edit = move |settings: &mut Settings| {
             settings.insert(PENDING.into(), "".into());

@@ -36,8 +36,9 @@ const SHARDS_MAX: u32 = 65_536;
 const FRESH_COPY: &str = "a fresh copy";
 const IMPORTED_USERS: &str = "imported users";
 const LOCAL_USERS: &str = "local users";
+const OUTDATED_USERS: &str = "outdated users";
 /// The subjects of a mirror's warnings, which end when this site leads.
-pub(super) const WARNINGS: [&str; 3] = [FRESH_COPY, IMPORTED_USERS, LOCAL_USERS];
+pub(super) const WARNINGS: [&str; 4] = [FRESH_COPY, IMPORTED_USERS, LOCAL_USERS, OUTDATED_USERS];
 
 /// The state of one lead.
 struct Follower<'a> {
@@ -48,6 +49,7 @@ struct Follower<'a> {
     fenced: BTreeSet<ShardId>,
     listed: BTreeSet<ShardId>,
     kept_names: BTreeSet<Arc<str>>,
+    outdated_names: BTreeSet<Arc<str>>,
     /// The primary's latest positions. They are stored only with a change: a primary site that has lost nothing but
     /// records of topics may go on, because those records become orphans here.
     unstored_positions: BTreeMap<ShardId, Position>,
@@ -70,6 +72,7 @@ pub(crate) async fn receive(link: LinkTask, sites: Sites) -> Result<Infallible, 
                     fenced: Default::default(),
                     listed: Default::default(),
                     kept_names: Default::default(),
+                    outdated_names: Default::default(),
                     unstored_positions: Default::default(),
                     is_new_term: false,
                 });
@@ -268,12 +271,14 @@ impl Follower<'_> {
 
     async fn list(&mut self, shard: ShardId) -> Result<Vec<ChangeChunk>, Halt> {
         let request = state::Request::Inventory { is_first: self.fenced.insert(shard) };
-        let state::Answer::Inventory { chunks, is_last } = ask_state(self.link, shard, request).await? else {
+        let state::Answer::Inventory { mut chunks, is_last } = ask_state(self.link, shard, request).await? else {
             return Err(Halt::unfitting());
         };
         if is_last {
             self.listed.insert(shard);
         }
+        let has_histories = self.link.has_histories();
+        chunks.retain(|chunk| has_histories || !chunk.needs_format_5(&[]));
         Ok(chunks)
     }
 
@@ -350,6 +355,14 @@ impl Follower<'_> {
             let warning = format!("the mirror lacks some users or rules: {why}. Then pause and resume the link");
             self.link.warn(IMPORTED_USERS, Some(warning));
         }
+        if !self.outdated_names.is_empty() {
+            let warning = format!(
+                "the mirror accepts credentials that the home rejects, for users such as {:?}. They have rights \
+                 outside this namespace, so change them at the mirror too",
+                Vec::from_iter(&self.outdated_names)
+            );
+            self.link.warn(OUTDATED_USERS, Some(warning));
+        }
         if !self.kept_names.is_empty() {
             let names = self.kept_names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
             let warning = format!("the mirror keeps its own users of the same name, such as {names}");
@@ -364,10 +377,11 @@ impl Follower<'_> {
         for _ in 0..USER_ATTEMPTS_MAX {
             let access = link.catalog().access.clone();
             let imported = mirrored::import(&link.ctx(), &access, &self.sites.own.id.0, chunk);
-            let mirrored::Imported { input, kept } = imported.map_err(|error| error.to_string())?;
+            let mirrored::Imported { input, kept, outdated, .. } = imported.map_err(|error| error.to_string())?;
             // Each site has its own administrators, such as `guest` and the link's user, so those are no surprise.
             let kept = kept.into_iter().filter(|name| access.user(name).is_none_or(|user| !is_administrator(user)));
             self.kept_names.extend(kept.take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
+            self.outdated_names.extend(outdated.into_iter().take(KEPT_NAMES_MAX - self.outdated_names.len()));
             let Some(input) = input else { return Ok(()) };
             self.store_positions().await.map_err(|_| "the vhost's shard is not available")?;
             match link.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {

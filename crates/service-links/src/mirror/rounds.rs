@@ -94,6 +94,7 @@ impl Leader<'_> {
         send_position(link, link.home_shard()).await?;
         self.partitions.align_all(link).await?;
         self.compare().await?;
+        self.send_unseen().await?;
         // The complete rounds in a row since this end has stopped the site.
         let mut drained_count = None;
         loop {
@@ -185,6 +186,19 @@ impl Leader<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Lets a former primary keep its own definitions and users as orphans, before the first round replaces them.
+    async fn send_unseen(&self) -> Result<(), Halt> {
+        while self.link.has_histories() {
+            let request = state::Request::UnseenDefinitions { mirror: self.sites.other.id };
+            match ask_state(self.link, self.link.home_shard(), request).await? {
+                state::Answer::Page(page) if page.chunks.is_empty() => break,
+                state::Answer::Page(page) => send_chunks(self.link, page.chunks, 0).await?,
+                _ => return Err(Halt::unfitting()),
+            }
+        }
+        Ok(())
     }
 
     async fn begin_shards(&mut self) -> Result<(), Halt> {

@@ -52,6 +52,9 @@ pub struct Republish {
     /// An export, or - for standard input [default: this site's orphans]
     #[arg(conflicts_with = "only")]
     file: Option<PathBuf>,
+    /// Publish only definitions, with the old home's changes of users, rights, policies and retained messages
+    #[arg(long, conflicts_with = "only")]
+    apply_changes: bool,
     #[command(flatten)]
     chosen: Chosen,
 }
@@ -68,6 +71,8 @@ pub struct Discard {
 /// Publishes records, and prints those that the broker refuses, so that a second run can take them.
 struct Publisher<'a> {
     place: &'a InNamespace,
+    /// Such a run leaves the records out, so that it can follow a plain run without storing them twice.
+    applies_changes: bool,
     published: u64,
     failed: u64,
     conflicts: u64,
@@ -82,21 +87,27 @@ impl OrphansCommand {
                 let path = format!("site?{}", chosen.place.parameter());
                 let site: Site = parse(chosen.place.api.call("the site", "GET", &path, None)?)?;
                 for user in site.local_users {
-                    tell!("not exported: user {}, which only this site has; create it at the home", plain(&user));
+                    tell!("only this site has the user {}", plain(&user));
                 }
                 let mut out = Output::new(true);
                 chosen.read(&chosen.sets()?, |records| records.iter().try_for_each(|record| out.line(record)))?;
                 out.flush()
             }
-            OrphansCommand::Republish(Republish { file, chosen }) => {
-                let mut publisher =
-                    Publisher { place: &chosen.place, published: 0, failed: 0, conflicts: 0, first_error: None };
+            OrphansCommand::Republish(Republish { file, apply_changes, chosen }) => {
+                let mut publisher = Publisher {
+                    place: &chosen.place,
+                    applies_changes: *apply_changes,
+                    published: 0,
+                    failed: 0,
+                    conflicts: 0,
+                    first_error: None,
+                };
                 if let Some(file) = file {
                     publisher.publish_file(file)?;
                 } else {
                     let sets = chosen.sets()?;
                     chosen.read(&sets, |records| publisher.publish(records))?;
-                    if publisher.failed == 0 && publisher.conflicts == 0 {
+                    if publisher.failed == 0 && publisher.conflicts == 0 && !apply_changes {
                         // The home site has every record now, so the release loses nothing.
                         set_confirmed();
                         chosen.release(&sets)?;
@@ -175,12 +186,18 @@ impl Publisher<'_> {
     }
 
     fn publish(&mut self, records: &[OrphanRecord]) -> Result<(), CommandError> {
+        let records: Vec<_> = records.iter().filter(|it| !self.applies_changes || it.definition.is_some()).collect();
         if records.is_empty() {
             return Ok(());
         }
         let path = format!("orphans/publish?{}", self.place.parameter());
         let subject = self.tally();
-        let answer = self.place.api.call(&subject, "POST", &path, Some(&json!({ "records": records })))?;
+        let mut body = json!({ "records": records });
+        // A site of release 0.2 rejects the field.
+        if self.applies_changes {
+            body["apply_changes"] = true.into();
+        }
+        let answer = self.place.api.call(&subject, "POST", &path, Some(&body))?;
         let OrphansPublished { published, failures, conflicts } = parse(answer)?;
         let mut out = Output::new(true);
         self.published += published;

@@ -24,7 +24,10 @@
 //! 17 has queue      name | lineage | start | end | digest of kind 5 u64 | digest of kind 11 u64
 //! 18 stamp          is own u8 | salt | count
 //! 19 unseen pair    coordinator u8 | key bytes | fork
-//! 20 unseen definition   fork | its deletion, as a chunk
+//! 20 unseen definition   fork | the mirror's site 16 B | its deletion, or kind 22 or 23, as a chunk
+//! 21 has user       name text | digest
+//! 22 user           name text | nothing as an id, or a chunk of `auth/mirrored.rs`
+//! 23 changed        base opt | an id or a definition, as a chunk
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
 //! ends: source text | 0 and a queue's name text, 1 and an exchange's name text, or 2 and a topic's id 16 B
@@ -42,6 +45,7 @@ use crate::format::v1::queue::{put_queue, read_queue};
 use crate::format::v1::routes::{put_binding, put_exchange, read_binding, read_exchange};
 use crate::format::v1::topic::{put_topic, read_topic};
 use crate::ledger::group::Delta;
+use crate::mirror::SiteId;
 use crate::mirror::state::RECORDS_KIND;
 use crate::routing::{Binding, Destination};
 use crate::tables::lineages::{Lineage, Stamp, Uid};
@@ -56,6 +60,7 @@ use std::sync::Arc;
 const NOWHERE: NamespaceId = NamespaceId(0);
 pub(crate) const STAMP_KIND: u8 = 18;
 pub(crate) const UNSEEN_DEFINITION_KIND: u8 = 20;
+pub(crate) const HAS_USER_KIND: u8 = 21;
 pub(crate) const PAIR_KIND: u8 = 14;
 pub(crate) const FORK_KIND: u8 = 15;
 
@@ -127,6 +132,24 @@ pub(crate) enum Change {
     UnseenDefinition {
         deletion: Bytes,
         fork: u64,
+        /// A shard does not know its own site, which the chunk of a user must name.
+        mirror: SiteId,
+    },
+    /// A row of an inventory: the digest of a name's account, grant, rules and quotas.
+    HasUser {
+        name: Arc<str>,
+        digest: u64,
+    },
+    /// An orphaned user. The empty name stands for the namespace's own settings, policies, rules and quotas.
+    User {
+        name: Arc<str>,
+        chunk: Bytes,
+    },
+    /// Wraps the id or the definition of an orphan whose object the primary has or had too, in another state.
+    Changed {
+        /// The digest of the primary's state, if that has not changed since the promotion.
+        base: Option<u64>,
+        inner: Bytes,
     },
 }
 
@@ -218,6 +241,11 @@ impl Change {
         out
     }
 
+    /// The content of a [`Change::Changed`], or any other change itself. `None` if the content is malformed.
+    pub(crate) fn unwrapped(&self) -> Option<Change> {
+        if let Change::Changed { inner, .. } = self { Change::decode(inner).ok() } else { Some(self.clone()) }
+    }
+
     /// Equal at two sites that hold the same object.
     pub(crate) fn digest(&self) -> u64 {
         stable_hash(&match self {
@@ -287,9 +315,22 @@ impl Change {
             Change::Stamp { stamp, is_own } => {
                 put_numbers(begin(out, STAMP_KIND), [u64::from(*is_own), stamp.salt, stamp.count]);
             }
-            Change::UnseenDefinition { deletion, fork } => {
+            Change::UnseenDefinition { deletion, fork, mirror } => {
                 write_u64(begin(out, UNSEEN_DEFINITION_KIND), *fork);
+                out.extend_from_slice(&mirror.0);
                 out.extend_from_slice(deletion);
+            }
+            Change::HasUser { name, digest } => {
+                put_text(begin(out, HAS_USER_KIND), name);
+                write_u64(out, *digest);
+            }
+            Change::User { name, chunk } => {
+                put_text(begin(out, 22), name);
+                out.extend_from_slice(chunk);
+            }
+            Change::Changed { base, inner } => {
+                put_optional_u64(begin(out, 23), *base);
+                out.extend_from_slice(inner);
             }
             Change::Unseen { which, key, fork } => {
                 begin(out, 19).push(*which);
@@ -361,9 +402,14 @@ fn read_change(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Change, FormatE
             stamp: Stamp { salt: fields.varint(), count: fields.varint() },
         },
         19 => Change::Unseen { which: fields.u8(), key: read_bytes(fields), fork: fields.varint() },
-        UNSEEN_DEFINITION_KIND => {
-            Change::UnseenDefinition { fork: fields.varint(), deletion: Bytes::copy_from_slice(fields.rest()) }
-        }
+        UNSEEN_DEFINITION_KIND => Change::UnseenDefinition {
+            fork: fields.varint(),
+            mirror: SiteId(fields.id()),
+            deletion: Bytes::copy_from_slice(fields.rest()),
+        },
+        HAS_USER_KIND => Change::HasUser { name: fields.text(), digest: fields.varint() },
+        22 => Change::User { name: fields.text(), chunk: Bytes::copy_from_slice(fields.rest()) },
+        23 => Change::Changed { base: fields.optional_u64(), inner: Bytes::copy_from_slice(fields.rest()) },
         0 | 16 => return Err(FormatError::damaged(0, "a piece has no kind")),
         kind => return Err(FormatError::Newer { feature: format!("an object of kind {kind}") }),
     })

@@ -8,13 +8,15 @@
 //! | `rows.rs` | a link's status as a row, for callers, metrics, alerts and the advisor |
 //! | `site.rs` | a namespace's role at this site: switches, promotions, and the topics that a mirror has kept |
 //! | `orphans.rs`, `orphan_records.rs` | the records that only a former home has: lists, export, publishing, release |
+//! | `orphan_definitions.rs` | the way back of definitions and users, and the schemas that orphans need |
 //! | `orphan_keys.rs` | the orphans of compacted topics, which must not replace newer values |
 //!
 //! Every operation needs the administrator tag, and no permission in the namespace.
-//! Invariant: no answer, error or audit line holds a password or a private key.
+//! Invariant: no answer, error or audit line holds a password or a private key. An orphaned user has its hashes.
 //! Must not know: how a link carries records.
 
 mod definitions;
+mod orphan_definitions;
 mod orphan_keys;
 mod orphan_records;
 mod orphans;

@@ -4,8 +4,8 @@
 //! Invariant: the form keeps every byte and names no id of a site, so any site can publish the record again.
 //! Must not know: where orphans are stored.
 
+use super::orphan_definitions::{Outcome, wrong_schemas};
 use super::orphan_keys::Keys;
-use super::site::ask_mirror;
 use crate::admin::error::not_now;
 use crate::admin::messages::Encoding;
 use crate::admin::{Admin, AdminError, Result, Scope, topics};
@@ -15,7 +15,7 @@ use kernel::api::error::PublishError;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{Atomic, AttributeValue, Attributes, QueueError, Route};
 use kernel::api::reply::ReadReply;
-use kernel::mirror::{self, logs, state};
+use kernel::mirror::{logs, state};
 use kernel::{Command, Reply};
 use model::batch::{self, Header, NewRecord};
 use model::format::Format;
@@ -57,6 +57,9 @@ pub struct OrphanRecord {
     /// Set for an object instead of a message: its kind and its name. The value then holds the definition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
+    /// `ID:FINGERPRINT` for each of the record's schemas that is an orphan too. The home site must have the same.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schemas: Vec<String>,
 }
 
 /// Bytes in JSON, which nothing truncates.
@@ -126,6 +129,9 @@ pub struct OrphanRecords {
 pub struct PublishOrphans {
     /// At most 1,000 records.
     pub records: Vec<OrphanRecord>,
+    /// Applies the former home's changes of users, rights, policies and retained messages, unless this site has changed
+    /// the same object since its promotion. By default they count as conflicts.
+    pub apply_changes: Option<bool>,
 }
 
 /// The outcome of publishing orphans.
@@ -151,7 +157,7 @@ pub struct OrphanFailure {
 
 impl Admin {
     /// Appends each record to its topic, or routes it to its queue, in order. The records get new offsets.
-    /// Definitions are created first. No orphan replaces a definition, or a newer value of a compacted topic.
+    /// Definitions are created first. No orphan replaces what this site has written since its promotion.
     pub async fn publish_orphans(&self, namespace: &str, request: PublishOrphans) -> Result<OrphansPublished> {
         let scope = self.enter_changing_links(namespace)?;
         if scope.catalog().site_role(scope.ctx.namespace).refusal().is_some() {
@@ -169,21 +175,27 @@ impl Admin {
         let (definitions, records): (Vec<_>, Vec<_>) =
             (0..).zip(&request.records).partition(|(_, record)| record.definition.is_some());
         for (index, record) in definitions {
-            self.require_format(Format::V5, "an orphaned definition")?;
             let chunk = record.value.as_ref().map(bytes).transpose()?.unwrap_or_default();
-            let restore = mirror::Request::State(state::Request::RestoreDefinition(chunk));
-            if let mirror::Answer::State(Err(error)) = ask_mirror(&scope, scope.shard(), restore).await? {
-                let list = if matches!(error, state::Error::Conflict(_)) { &mut conflicts } else { &mut failures };
-                list.push(OrphanFailure {
-                    index,
-                    error: format!("{}: {error}", record.definition.as_deref().unwrap_or_default()),
-                });
-            }
+            let (list, why) = match self.restore_definition(&scope, chunk, request.apply_changes == Some(true)).await? {
+                Outcome::Stored => continue,
+                Outcome::Conflict(why) => (&mut conflicts, why),
+                Outcome::Failed(why) => (&mut failures, why),
+            };
+            let name = record.definition.as_deref().unwrap_or_default();
+            list.push(OrphanFailure { index, error: format!("{name}: {why}") });
         }
+        if request.records.iter().any(|record| !record.schemas.is_empty()) {
+            self.require_format(Format::V5, "an orphaned schema")?;
+        }
+        let wrong_schemas = wrong_schemas(&scope, &request.records).await?;
         let keys = Keys::read(&scope, &records).await?;
         for (index, record) in records {
             if let Some(error) = keys.conflict(index) {
                 conflicts.push(OrphanFailure { index, error });
+                continue;
+            }
+            if let Some(error) = record.schemas.iter().find_map(|schema| wrong_schemas.get(schema)) {
+                failures.push(OrphanFailure { index, error: error.clone() });
                 continue;
             }
             match command(&scope, &keys.marked(index, record)) {
@@ -314,6 +326,7 @@ pub(super) fn exported(offset: u64, record: &batch::Record<'_>, origin: Origin) 
         route: None,
         diverged_at: None,
         definition: None,
+        schemas: Vec::new(),
     }
 }
 

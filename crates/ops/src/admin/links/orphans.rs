@@ -4,6 +4,7 @@
 //! Owns: the id of a set of orphans. Must not know: the form of an exported record.
 //! Invariant: an id names the set's extent, so a release never takes orphans that its caller has not seen.
 
+use super::orphan_definitions::attach_schemas;
 use super::orphan_records::{self, OrphanRecords};
 use super::site::{ask_logs, ask_mirror};
 use crate::admin::listing::{Key, Row, Selector};
@@ -67,7 +68,7 @@ impl Admin {
     /// Reads one page of a set, whole and in order. A page can be empty before the end.
     pub async fn orphan_records(&self, namespace: &str, id: &str, offset: Option<u64>) -> Result<OrphanRecords> {
         let scope = self.enter_links(namespace)?;
-        let records = match find(&scope, id).await?.ok_or_else(|| AdminError::not_found("set of orphans", id))? {
+        let mut records = match find(&scope, id).await?.ok_or_else(|| AdminError::not_found("set of orphans", id))? {
             Found::Topic(shard, orphans) => {
                 let from = orphans.offsets().start.max(Offset(offset.unwrap_or(0)));
                 let partition = orphans.partition;
@@ -91,6 +92,7 @@ impl Admin {
                 orphan_records::of_queue(queue.queue.as_deref(), orphans)?
             }
         };
+        attach_schemas(&scope, &mut records.records).await?;
         self.audit_view(namespace, format_args!("orphans {id}"));
         Ok(records)
     }
@@ -216,7 +218,7 @@ async fn definition_set(scope: &Scope) -> Result<Option<Found>> {
 }
 
 /// One page, and the number of all orphaned definitions.
-async fn definitions(scope: &Scope, from: u64) -> Result<(Vec<state::OrphanDefinition>, u64)> {
+pub(super) async fn definitions(scope: &Scope, from: u64) -> Result<(Vec<state::OrphanDefinition>, u64)> {
     match ask_state(scope, state::Request::OrphanDefinitions { from }).await? {
         state::Answer::OrphanDefinitions { page, count } => Ok((page, count)),
         _ => Err(AdminError::wrong_reply()),
@@ -237,7 +239,7 @@ async fn of_home_shard(scope: &Scope, from: PartitionId) -> Result<Vec<state::Or
     }
 }
 
-async fn ask_state(scope: &Scope, request: state::Request) -> Result<state::Answer> {
+pub(super) async fn ask_state(scope: &Scope, request: state::Request) -> Result<state::Answer> {
     match ask_mirror(scope, scope.shard(), mirror::Request::State(request)).await? {
         mirror::Answer::State(answer) => answer.map_err(|error| AdminError::unavailable(error.to_string())),
         _ => Err(AdminError::wrong_reply()),

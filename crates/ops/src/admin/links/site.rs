@@ -4,6 +4,7 @@
 //! Owns: the term and the gap of a forced promotion. Must not know: the steps of a switch, which the link takes.
 //! Invariant: repeating a switch or a promotion never moves the home again.
 
+use super::orphans::ask_state;
 use super::rows::role_word;
 use super::shapes::{Link, LinkState, LinkSwitch, Promotion, Site};
 use super::{control, count_orphans, find, links_of};
@@ -13,6 +14,7 @@ use kernel::auth::access::is_administrator;
 use kernel::auth::mirrored::FIRST_SITE;
 use kernel::mirror::logs::{self, Request};
 use kernel::mirror::{self, MirrorError, SiteId, SiteRole, SiteStatus};
+use model::format::Format;
 use model::{ShardId, base64};
 use service_links::definitions::{Kind, Order};
 use service_links::requests::Verb;
@@ -107,6 +109,9 @@ impl Admin {
             SiteRole::Stopped => (SiteStatus { role: SiteRole::Primary, ..seen }, None),
             SiteRole::Primary => (seen, None),
         };
+        if seen.role == SiteRole::Primary && is_split && scope.catalog().format().allows(Format::V5) {
+            ask_state(&scope, mirror::state::Request::ResolveSplit).await?;
+        }
         if to != seen || seen.term > 0 {
             ask_logs(&scope, scope.shard(), Request::SetSiteStatus { seen, to, gap_offsets }).await?;
         }
@@ -118,7 +123,7 @@ impl Admin {
         self.trusted(&scope.name).requester().changed(format_args!("vhost {}", scope.name), change);
     }
 
-    fn site_id(&self) -> Result<SiteId> {
+    pub(super) fn site_id(&self) -> Result<SiteId> {
         let bytes = base64::read_id(self.host.outlet().identity().0).and_then(|bytes| bytes.try_into().ok());
         bytes.map(SiteId).ok_or_else(|| AdminError::unavailable("the cluster's id is malformed"))
     }
@@ -142,7 +147,7 @@ pub(super) async fn release_imported_topics(scope: &Scope, name: &str) -> Result
     Ok(())
 }
 
-/// A former home keeps the users that it created while its link was down. An export holds no credentials.
+/// A former home keeps the users that it created while its link was down.
 fn local_users(scope: &Scope) -> Vec<String> {
     let access = &scope.catalog().access;
     let is_local = |name: &String| {

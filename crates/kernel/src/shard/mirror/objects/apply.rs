@@ -92,7 +92,9 @@ impl ReplicationOps<'_> {
             // another fork, the primary may never have seen the message, so it is kept as an orphan.
             Change::Unseen { fork, .. } if fork == self.objects(ctx).fork() => {}
             Change::Unseen { which, key, .. } => return self.keep_message(ctx, which, &key),
-            Change::UnseenDefinition { deletion, fork } => return self.keep_definition(ctx, &deletion, fork),
+            Change::UnseenDefinition { deletion, fork, mirror } => {
+                return self.keep_definition(ctx, &deletion, fork, mirror);
+            }
             Change::Fork(fork) => {
                 let before = self.journal.state().lineages().branch(ctx.namespace);
                 if before.fork != fork {
@@ -103,7 +105,11 @@ impl ReplicationOps<'_> {
             Change::Stamp { stamp, .. } => {
                 self.journal.log(stamp.peer_stamp(ctx.namespace));
             }
-            Change::Has { .. } | Change::HasQueue(_) => return Err(Error::Malformed),
+            Change::Has { .. }
+            | Change::HasQueue(_)
+            | Change::HasUser { .. }
+            | Change::User { .. }
+            | Change::Changed { .. } => return Err(Error::Malformed),
         }
         Ok(())
     }

@@ -17,8 +17,10 @@ use crate::format::v1::change::{Change, History, QueueRow};
 use crate::mirror::state::Error;
 use crate::routing::Destination;
 use crate::state::replicated::{DELETED_BYTES_MAX, MARK_BYTES, Marks};
+use bytes::Bytes;
 use model::PartitionId;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The most digests that one comparison remembers. Objects beyond that count as different, and are sent again.
 const DIGESTS_MAX: usize = 16_000_000;
@@ -28,6 +30,12 @@ pub(super) struct Comparison {
     digests: BTreeSet<u64>,
     /// The queues that the mirror's inventory has listed.
     queues: BTreeSet<PartitionId>,
+    /// The primary's users that the mirror's inventory has listed.
+    users: BTreeSet<Arc<str>>,
+    /// The search for users that the mirror has deleted has got this far.
+    last_user: Option<Arc<str>>,
+    /// The encoded ids of the mirror's definitions that the primary has never had in that state.
+    unseen: Vec<Bytes>,
     /// Some deletions were left out because of `DELETED_BYTES_MAX`, so another comparison must follow.
     pub is_partial: bool,
 }
@@ -41,7 +49,7 @@ impl Comparison {
         bytes: usize,
     ) -> Result<(), Error> {
         if marks.deleted_bytes <= DELETED_BYTES_MAX {
-            marks.unseen_definitions.extend(objects.unseen_definition(&row));
+            self.unseen.extend(objects.unseen_definition(&row).map(|id| id.encode().into()));
         }
         let deletion = match row {
             Change::HasQueue(row) => match objects.queue_named(&row.name) {
@@ -70,6 +78,15 @@ impl Comparison {
                 }
                 *deletion
             }
+            // The link sends users itself, so they need no mark.
+            Change::HasUser { name, .. } => {
+                if objects.users().is_some_and(|users| users.is_member(&name)) {
+                    self.users.insert(name);
+                } else {
+                    marks.deleted_bytes += bytes;
+                }
+                return Ok(());
+            }
             // `compare_stamps` has handled this row already.
             Change::Stamp { .. } => return Ok(()),
             _ => return Err(Error::Malformed),
@@ -81,6 +98,19 @@ impl Comparison {
             mark_deletion(objects, marks, deletion);
         }
         Ok(())
+    }
+
+    /// After the last row: the id of the next definition that the mirror must keep as an orphan. The deletion of a user
+    /// counts too, because the user's rights would otherwise return in silence.
+    pub fn next_unseen(&mut self, objects: Objects<'_>) -> Option<Bytes> {
+        while self.unseen.is_empty() {
+            let name = objects.users()?.name_after(self.last_user.as_ref())?;
+            if !self.users.contains(&name) {
+                self.unseen.extend(objects.unseen_user(&name, None).map(|id| id.encode().into()));
+            }
+            self.last_user = Some(name);
+        }
+        self.unseen.pop()
     }
 
     fn compare_queue(&mut self, objects: Objects<'_>, marks: &mut Marks, id: PartitionId, row: &QueueRow) {

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps the objects that a former primary created while its link was down, and creates them at the new primary.
+//! Keeps what a former primary created or changed while its link was down, and creates it at the new primary.
 //!
 //! ```text
-//! the forced promotion   stores a digest of each definition's id, which is the change that would delete the object
-//! the comparison         names each definition of the mirror that differs, and whose id the promotion has not seen
-//! the former primary     stores those definitions as orphans, before the round deletes or replaces them
+//! the forced promotion   stores digests of each definition's state, and of its id: the change that would delete it
+//! the comparison         names each definition of the mirror that differs, in a state that the promotion has not seen
+//! the former primary     stores those definitions as orphans, before the first round deletes or replaces them
 //! ```
 //! Invariants:
-//! 1. An object that the new primary has deleted is no orphan, and so does not return.
-//! 2. A restored definition replaces nothing.
+//! 1. An object that the new primary has deleted does not return.
+//! 2. A restored definition replaces nothing unasked. The former primary may itself come from a backup, so a state
+//!    that the new primary has not seen is not always the newer one.
 
 use super::walk::{Object, Objects};
 use super::{Held, ReplicationOps, decode};
@@ -17,21 +18,33 @@ use crate::api::coordinator::KvPair;
 use crate::api::queue::Queue;
 use crate::catalog::Topic;
 use crate::format::v1::change::{Change, History, NamedDestination, QueueName};
+use crate::format::v1::entry::Entry;
 use crate::limits::footprint::Footprint;
-use crate::mirror::SiteRole;
-use crate::mirror::state::{Answer, Error, OrphanDefinition};
+use crate::mirror::SiteId;
+use crate::mirror::state::{Answer, Error, OrphanDefinition, RECORD_DEFINITIONS_FROM};
 use crate::routing::Binding;
 use crate::shard::coordinators::CoordinatorOps;
 use crate::tables::lineages::Key;
 use bytes::Bytes;
 use model::{NamespaceId, RequestId, TopicId};
+use std::sync::Arc;
 
 /// A page ends with the definition that reaches one of these bounds.
 const PAGE_ROWS_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: usize = 256 * 1024;
+/// An orphan's number begins with its rank, and ends with this many bits of its digest.
+const RANK_SHIFT: u32 = 54;
 
 fn queue_id(name: &QueueName) -> Option<Change> {
     (!name.is_delay).then(|| Change::QueueGone { name: name.clone(), fork: 0, orphans_from: None })
+}
+
+fn user_id(name: &Arc<str>) -> Change {
+    Change::User { name: name.clone(), chunk: Bytes::new() }
+}
+
+fn changed(base: Option<u64>, inner: &Change) -> Change {
+    Change::Changed { base, inner: inner.encode().into() }
 }
 
 /// A restored topic gives new offsets to its records, so it needs another id. Its bindings derive the same id.
@@ -53,6 +66,7 @@ impl Objects<'_> {
         match *object {
             Object::Queue(id) => queue_id(&self.queue(id)?.2),
             Object::Ledger(..) => None,
+            Object::User(name) => self.users()?.is_mirrored(name).then(|| user_id(name)),
             Object::KvPair(which, key) if self.state.store(which)?.definition_name(key).is_none() => None,
             Object::Topic(_) | Object::Routed(_) | Object::Binding(_) | Object::KvPair(..) => match self.row(object)? {
                 Change::Has { deletion, .. } => Some(*deletion),
@@ -76,46 +90,93 @@ impl Objects<'_> {
         }
     }
 
-    /// The encoded id of the definition in a row of a mirror's inventory, if this site has never had that definition.
-    pub fn unseen_definition(self, row: &Change) -> Option<Bytes> {
+    fn has_had(self, digest: u64) -> bool {
+        self.state.lineages().has_had(self.namespace, digest)
+    }
+
+    /// The id of the definition in a row of a mirror's inventory, if this site has never had it in that state.
+    pub fn unseen_definition(self, row: &Change) -> Option<Change> {
         let (id, is_same) = match row {
+            Change::HasUser { name, digest } => return self.unseen_user(name, Some(*digest)),
             Change::HasQueue(row) => {
                 let is_same = self.queue_named(&row.name).is_some_and(|id| self.lineage(id).uid == row.lineage.uid);
                 (queue_id(&row.name)?, is_same)
             }
             Change::Has { digest, deletion } => {
+                let own = || self.definition_of(deletion).map(|own| own.digest());
                 let is_same = match &**deletion {
                     Change::Ledger { .. } => return None,
-                    Change::KvPair { which, pair, .. }
-                        if self.state.store(*which)?.definition_name(&pair.key).is_none() =>
-                    {
-                        return None;
+                    Change::TopicGone { .. } => return self.unseen_state(deletion, Some(*digest), own()),
+                    Change::KvPair { which, pair, .. } => {
+                        let hosted = self.state.stores.get(which)?;
+                        hosted.store().definition_name(&pair.key)?;
+                        if !hosted.properties.rewrites_definitions || self.is_message(*which, &pair.key) {
+                            return self.unseen_state(deletion, Some(*digest), own());
+                        }
+                        own() == Some(*digest)
                     }
                     Change::RoutedGone(name) => {
                         self.routed(name).and_then(|own| self.row(&Object::Routed(own))).as_ref() == Some(row)
                     }
-                    id => self.definition_of(id).is_some_and(|own| own.digest() == *digest),
+                    _ => own() == Some(*digest),
                 };
                 ((**deletion).clone(), is_same)
             }
             _ => return None,
         };
-        (!is_same && !self.state.lineages().has_had(self.namespace, id.digest())).then(|| id.encode().into())
+        (!is_same && !self.has_had(id.digest())).then_some(id)
+    }
+
+    /// `theirs` is the digest of the mirror's user, if the mirror has one. No link changes an administrator.
+    pub fn unseen_user(self, name: &Arc<str>, theirs: Option<u64>) -> Option<Change> {
+        let users = self.users().filter(|users| !users.is_administrator(name))?;
+        self.unseen_state(&user_id(name), theirs, users.digest(name))
+    }
+
+    /// Compares both sites' digests of an object with the promotion's. `None` stands for a missing object.
+    fn unseen_state(self, id: &Change, theirs: Option<u64>, own: Option<u64>) -> Option<Change> {
+        let is_unchanged = |state: Option<u64>| state.map_or(!self.has_had(id.digest()), |digest| self.has_had(digest));
+        let is_message = matches!(id, Change::KvPair { which, pair, .. } if self.is_message(*which, &pair.key));
+        match own {
+            _ if theirs == own || is_unchanged(theirs) => None,
+            None if is_unchanged(own) => Some(id.clone()),
+            // This site has deleted the object. An acknowledged message becomes an orphan all the same.
+            None if !is_message => None,
+            _ => Some(changed(own.filter(|_| is_unchanged(own)), id)),
+        }
     }
 
     /// A definition's rank in the order of creation, and its name for people. `None` for any other change.
     fn describe(self, definition: &Change) -> Option<(u64, String)> {
-        Some(match definition {
-            Change::Topic { topic, .. } => (0, format!("topic {}", topic.name)),
-            Change::Routed(exchange) => (1, format!("exchange {}", exchange.name)),
-            Change::Queue(definition) if !definition.is_delay => (2, format!("queue {}", definition.queue.name)),
-            Change::Bound(named) => (3, format!("a binding of exchange {}", named.source)),
-            // A key begins with its kind, and a store numbers an object before its parts.
-            Change::KvPair { which, pair, .. } => {
-                (4 + u64::from(*pair.key.first()?), self.state.store(*which)?.definition_name(&pair.key)?)
-            }
+        Some(match definition.unwrapped()? {
+            Change::User { name, .. } if name.is_empty() => (0, "the namespace's policies, rules and quotas".into()),
+            Change::User { name, .. } => (0, format!("user {name}")),
+            Change::Topic { topic, .. } => (1, format!("topic {}", topic.name)),
+            Change::Routed(exchange) => (2, format!("exchange {}", exchange.name)),
+            Change::Queue(definition) if !definition.is_delay => (3, format!("queue {}", definition.queue.name)),
+            Change::Bound(named) => (4, format!("a binding of exchange {}", named.source)),
+            Change::KvPair { which, pair, .. } => (5, self.state.store(which)?.definition_name(&pair.key)?),
             _ => return None,
         })
+    }
+
+    /// The number and the definition with which this site keeps its object as an orphan.
+    fn orphan(self, id: &Change, site: SiteId) -> Option<(u64, Change)> {
+        let mut definition = match id.unwrapped()? {
+            Change::User { name, .. } => Change::User { chunk: self.users()?.at(&site.0).chunk_of(&name)?, name },
+            id => self.definition_of(&id)?,
+        };
+        let mut number = (self.describe(&definition)?.0 << RANK_SHIFT) | (definition.digest() >> (64 - RANK_SHIFT));
+        if let Change::KvPair { which, pair, .. } = &mut definition {
+            let key = self.key_in(self.namespace, *which, &pair.key)?;
+            let (rank, value) = self.state.store(*which)?.orphaned(&key, pair.value.take()?);
+            pair.value = Some(value);
+            number += u64::from(rank) << RANK_SHIFT;
+            if self.precedes_records(*which) {
+                number += RECORD_DEFINITIONS_FROM;
+            }
+        }
+        Some((number, if let Change::Changed { base, .. } = id { changed(*base, &definition) } else { definition }))
     }
 
     fn local_topic(self, id: TopicId) -> Option<TopicId> {
@@ -124,18 +185,31 @@ impl Objects<'_> {
 }
 
 impl ReplicationOps<'_> {
-    pub(super) fn keep_definition(&mut self, ctx: &Ctx, id: &Bytes, fork: u64) -> Result<(), Error> {
+    pub(super) fn keep_definition(&mut self, ctx: &Ctx, id: &Bytes, fork: u64, site: SiteId) -> Result<(), Error> {
         let objects = self.objects(ctx);
         // A mirror on the primary's fork is merely behind, and so is a mirror before the end of its first round.
-        let definition = objects.definition_of(&decode(id)?).filter(|_| ![0, fork].contains(&objects.fork()));
-        if let Some(definition) = definition
-            && let Some((rank, _)) = objects.describe(&definition)
+        if [0, fork].contains(&objects.fork()) {
+            return Ok(());
+        }
+        let id = decode(id)?;
+        let Some((number, definition)) = objects.orphan(&id, site) else { return Ok(()) };
+        // The id is small, but the definition may be large. After a refusal, the next comparison names it again.
+        self.check_log_capacity()?;
+        let mut entries = Vec::new();
+        // The first copy stays. An interrupted failback may have replaced the objects to which the definition refers.
+        let key = Key::Definition(ctx.namespace, number);
+        if !objects.state.lineages().has(key) {
+            entries.push(key.entry(Some(definition.encode().into())));
+        }
+        // Delete a message's pair, or `keep_message` would make a second orphan of it.
+        if let Some(Change::KvPair { which, pair, .. }) = id.unwrapped()
+            && objects.is_message(which, &pair.key)
         {
-            // The id is small, but the definition may be large. After a refusal, the next comparison names it again.
-            self.check_log_capacity()?;
-            // The digest makes a repeat harmless.
-            let number = (rank << 54) | (definition.digest() >> 10);
-            self.journal.log(Key::Definition(ctx.namespace, number).entry(Some(definition.encode().into())));
+            let key = objects.key_in(ctx.namespace, which, &pair.key).ok_or(Error::Malformed)?;
+            entries.push(Entry::KvPair { which, pair: KvPair { key, value: None } });
+        }
+        for entry in entries {
+            self.journal.log(entry);
         }
         Ok(())
     }
@@ -163,17 +237,23 @@ impl ReplicationOps<'_> {
         }
     }
 
-    pub(super) fn restore_definition(&mut self, ctx: &Ctx, request_id: RequestId, chunk: &Bytes) -> Result<(), Error> {
-        if self.journal.state().site_role(ctx.namespace) != SiteRole::Primary {
-            return Err(Error::OutOfStep("this site is no longer home".into()));
-        }
-        self.check_log_capacity()?;
+    pub(super) fn restore_definition(
+        &mut self,
+        ctx: &Ctx,
+        request_id: RequestId,
+        chunk: &Bytes,
+        applies_changes: bool,
+    ) -> Result<(), Error> {
+        self.check_primary(ctx)?;
         let definition = decode(chunk)?;
         let (_, name) = self.objects(ctx).describe(&definition).ok_or(Error::Malformed)?;
         let topics =
             if let Change::Topic { topic, .. } = &definition { vec![restored_id(topic.id)] } else { Vec::new() };
         self.journal.begin_group(0);
-        let created = self.create(ctx, definition);
+        let created = match definition {
+            Change::Changed { base, inner } => self.replace(ctx, &inner, base, applies_changes),
+            definition => self.create(ctx, definition),
+        };
         self.journal.end_group();
         created?;
         ctx.audit(name, "restored from the orphans");
@@ -189,14 +269,39 @@ impl ReplicationOps<'_> {
         Ok(())
     }
 
+    /// Only a message takes the place of this site's state. Other changes need the checks of their own operations.
+    fn replace(&mut self, ctx: &Ctx, chunk: &Bytes, base: Option<u64>, applies_changes: bool) -> Result<(), Error> {
+        let objects = self.objects(ctx);
+        let definition = decode(chunk)?;
+        let (own, is_message) = match &definition {
+            Change::Topic { topic, .. } => (objects.definition_of(&Change::TopicGone { id: topic.id, fork: 0 }), false),
+            Change::KvPair { which, pair, .. } => {
+                (objects.definition_of(&definition), objects.is_message(*which, &pair.key))
+            }
+            _ => return Err(Error::Malformed),
+        };
+        let why = match own.map(|own| own.digest()) {
+            None => "this site has deleted it",
+            Some(own) if own == definition.digest() => return Ok(()),
+            // The object exists, so this only compares.
+            _ if !is_message => return self.create(ctx, definition),
+            own if own != base => "this site has a newer value",
+            _ if !applies_changes => "this site has the value from before the promotion; --apply-changes replaces it",
+            _ => return self.apply_change(ctx, definition),
+        };
+        Err(Error::Conflict(why.into()))
+    }
+
     fn create(&mut self, ctx: &Ctx, definition: Change) -> Result<(), Error> {
         let objects = self.objects(ctx);
         match definition {
             Change::Topic { topic, partition_count, fork } => {
                 if let Some(own) = objects.state.topics.catalog.named(ctx.namespace, &topic.name) {
-                    return require_same(
-                        own.settings == topic.settings && own.partitions.len() == partition_count as usize,
-                    );
+                    if own.settings == topic.settings && own.partitions.len() == partition_count as usize {
+                        return Ok(());
+                    }
+                    let theirs = format!("{partition_count} partitions and the settings {:?}", topic.settings.stored);
+                    return Err(Error::Conflict(format!("the topic differs here; the other site had {theirs}")));
                 }
                 let topic = Topic { id: restored_id(topic.id), ..topic };
                 if objects.state.topics.get(topic.id).is_some() {

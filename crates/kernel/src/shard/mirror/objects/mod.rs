@@ -120,7 +120,7 @@ fn decode(chunk: &Bytes) -> Result<Change, Error> {
 
 impl ReplicationOps<'_> {
     pub(in crate::shard) fn handle(&mut self, ctx: &Ctx, request_id: RequestId, request: Request) {
-        let needs_administrator = matches!(request, Request::RestoreDefinition(_));
+        let needs_administrator = matches!(request, Request::RestoreDefinition { .. });
         if !ctx.principal.has_every_right() || (needs_administrator && !ctx.may(Resource::Node, Action::Alter)) {
             return self.journal.reply_now(ctx.connection, request_id, Reply::Mirror(Err(MirrorError::Denied)));
         }
@@ -133,7 +133,16 @@ impl ReplicationOps<'_> {
             Request::Follow => self.follow(ctx, request_id).map(|()| None),
             Request::Apply(chunks) => self.apply(ctx, request_id, &chunks).map(|()| None),
             Request::OrphanDefinitions { from } => Ok(Some(self.orphan_definitions(ctx, from))),
-            Request::RestoreDefinition(chunk) => self.restore_definition(ctx, request_id, &chunk).map(|()| None),
+            Request::RestoreDefinition { chunk, applies_changes } => {
+                self.restore_definition(ctx, request_id, &chunk, applies_changes).map(|()| None)
+            }
+            Request::UnseenDefinitions { mirror } => self
+                .with_follower((ctx.namespace, ctx.connection), |it, journal, _| it.unseen_definitions(journal, mirror))
+                .map(|page| Some(Answer::Page(page))),
+            Request::ResolveSplit => self.check_primary(ctx).map(|()| {
+                self.resolve_split(ctx.namespace);
+                Some(Answer::Done)
+            }),
             Request::DropDefinitions => self.check_log_capacity().map(|()| {
                 self.forget_definitions(ctx.namespace);
                 Some(Answer::Done)
@@ -177,6 +186,14 @@ impl ReplicationOps<'_> {
     }
 
     // At the primary.
+
+    /// Checks that this site may log a change of its own.
+    fn check_primary(&self, ctx: &Ctx) -> Result<(), Error> {
+        if self.journal.state().site_role(ctx.namespace) != SiteRole::Primary {
+            return Err(Error::OutOfStep("this site is no longer home".into()));
+        }
+        self.check_log_capacity()
+    }
 
     fn begin(&mut self, ctx: &Ctx) -> Result<(), Error> {
         let namespace = ctx.namespace;

@@ -20,6 +20,7 @@ use super::records::{Span, Stop};
 use super::walk::{Objects, Walk};
 use crate::format::v1::change::Change;
 use crate::journal::{Journal, MirrorRead};
+use crate::mirror::SiteId;
 use crate::mirror::state::{CHUNK_BYTES_MAX, ChangeChunk, Error, PAGE_BYTES, Page, RoundEnd};
 use crate::state::replicated::Marks;
 use bytes::Bytes;
@@ -104,6 +105,19 @@ impl Follower {
         comparison.take_row(objects, marks, row, bytes)
     }
 
+    /// The next page of the definitions and users that the mirror must keep as orphans.
+    pub fn unseen_definitions(&mut self, journal: &Journal, mirror: SiteId) -> Result<Page, Error> {
+        let Phase::Comparing(comparison) = &mut self.phase else { return Err(super::forgotten()) };
+        let objects = Objects { state: journal.state(), namespace: self.namespace };
+        let mut draft = Draft::default();
+        while draft.bytes < PAGE_BYTES
+            && let Some(deletion) = comparison.next_unseen(objects)
+        {
+            draft.push(objects, &Change::UnseenDefinition { deletion, fork: objects.fork(), mirror });
+        }
+        Ok(draft.page)
+    }
+
     /// Continues the round. No marked queue may have changed in the open frame, or its next change would set no mark.
     pub fn advance(&mut self, journal: &Journal, marks: &mut Marks, is_home_shard: bool) -> Result<Progress, Error> {
         let objects = Objects { state: journal.state(), namespace: self.namespace };
@@ -166,8 +180,6 @@ impl Follower {
                     key,
                     fork: objects.fork(),
                 })
-            } else if let Some(deletion) = marks.unseen_definitions.pop() {
-                Some(Change::UnseenDefinition { deletion, fork: objects.fork() })
             } else if let Some(name) = marks.routed_gone.pop_first() {
                 Some(Change::RoutedGone(name))
             } else if let Some(name) = marks.routed.pop_first() {

@@ -5,7 +5,7 @@
 //! Must not know: how a role changes.
 
 use super::ReplicationOps;
-use super::walk::Objects;
+use super::walk::{Objects, Walk};
 use crate::api::account::Account;
 use crate::auth::Access;
 use crate::format::v1::entry::Entry;
@@ -50,12 +50,31 @@ impl ReplicationOps<'_> {
             let entries = granted.chain([objects.lineage(id).forked(namespace, fork, partition.next.0)]).collect();
             self.journal.log_group(entries);
         }
-        let digests = Objects { state: self.journal.state(), namespace }.promotion_digests();
+        let digests = Objects { state: self.journal.state(), namespace }.promotion_digests(Walk::START);
         for entry in lineages::had_entries(namespace, digests) {
             self.journal.log(entry);
         }
         let salt = if before.salt == 0 { self.random(namespace, fork) } else { before.salt };
         Branch { salt, fork }.entry(namespace)
+    }
+
+    /// Begins a new fork at a site that stays primary after a split. The site's ids skip those of the other site.
+    ///
+    /// Unlike a promoted mirror, this site does not know which records and definitions the sites share. It notes only
+    /// its users, so that the other site's revocations become orphans.
+    pub(super) fn resolve_split(&mut self, namespace: NamespaceId) {
+        self.skip_unseen(namespace);
+        let state = self.journal.state();
+        let before = state.lineages().branch(namespace);
+        let mut digests = Objects { state, namespace }.promotion_digests(Walk::Users { after: None });
+        digests.extend(state.lineages().had(namespace));
+        self.forget_forked(namespace);
+        for entry in lineages::had_entries(namespace, digests) {
+            self.journal.log(entry);
+        }
+        let fork = self.random(namespace, before.fork);
+        let salt = if before.salt == 0 { self.random(namespace, fork) } else { before.salt };
+        self.journal.log(Branch { salt, fork }.entry(namespace));
     }
 
     fn skip_unseen(&mut self, namespace: NamespaceId) {

@@ -6,6 +6,7 @@
 use crate::api::coordinator::{KvPair, Mirroring};
 use crate::api::lease::QUEUE_GROUP;
 use crate::api::queue::{Exchange, Lifetime};
+use crate::auth::mirrored::View;
 use crate::catalog::Topic;
 use crate::format::v1::change::{Change, History, NamedBinding, NamedDestination, QueueDefinition, QueueName};
 use crate::format::v1::change::{QueueRef, QueueRow, QueueState};
@@ -39,6 +40,7 @@ pub(super) enum Object<'a> {
     Routed(&'a Exchange),
     Binding(Arc<Binding>),
     KvPair(u8, &'a [u8]),
+    User(&'a Arc<str>),
 }
 
 /// The position of a walk. Queues and exchanges come before their bindings.
@@ -49,6 +51,7 @@ pub(super) enum Walk {
     Routed { after: Option<Arc<str>> },
     Bindings(Box<RoutesWalk>),
     Pairs { which: u8, after: Option<Box<[u8]>> },
+    Users { after: Option<Arc<str>> },
     Over,
 }
 
@@ -106,9 +109,16 @@ impl Walk {
                         }
                         Walk::Pairs { which, after: Some(key.into()) }
                     }
-                    None => Walk::Over,
+                    None => Walk::Users { after: None },
                 }
             }
+            Walk::Users { after } => match objects.users().and_then(|users| users.name_after(after.as_ref())) {
+                Some(name) => {
+                    visit(Object::User(&name));
+                    Walk::Users { after: Some(name) }
+                }
+                None => Walk::Over,
+            },
             Walk::Over => return,
         };
     }
@@ -133,6 +143,11 @@ impl<'a> Objects<'a> {
 
     pub fn fork(self) -> u64 {
         self.state.lineages().branch(self.namespace).fork
+    }
+
+    /// Every shard knows the users, but only the home shard of a linked namespace has a fork, and compares them.
+    pub fn users(self) -> Option<View<'a>> {
+        View::new(&self.state.published_access, self.namespace).filter(|_| self.fork() != 0)
     }
 
     pub fn lineage(self, id: PartitionId) -> Lineage {
@@ -182,6 +197,10 @@ impl<'a> Objects<'a> {
 
     pub fn mirroring(self, which: u8, key: &[u8]) -> Mirroring {
         self.state.store(which).map_or(Mirroring::Stays, |store| store.mirroring(key))
+    }
+
+    pub fn is_message(self, which: u8, key: &[u8]) -> bool {
+        matches!(self.mirroring(which, key), Mirroring::Message(_))
     }
 
     pub fn owns_pair(self, which: u8, key: &[u8]) -> bool {
@@ -264,17 +283,23 @@ impl<'a> Objects<'a> {
         Some(Change::KvPair { which, pair, account })
     }
 
-    /// The digests of the namespace's key-value pairs that hold a client's message, and of its definitions' names.
-    pub fn promotion_digests(self) -> Vec<u64> {
-        let mut walk = Walk::START;
+    /// The digests of the namespace's key-value pairs that hold a client's message, and of its definitions' names and
+    /// states.
+    pub fn promotion_digests(self, mut walk: Walk) -> Vec<u64> {
         let mut digests = Vec::new();
         while !matches!(walk, Walk::Over) {
             walk.step(self, &mut |object| {
-                digests.extend(self.definition_id(&object).map(|id| id.digest()));
-                if let Object::KvPair(which, key) = object
-                    && let Mirroring::Message(_) = self.mirroring(which, key)
+                let id = self.definition_id(&object);
+                let needs_state = match object {
+                    Object::KvPair(which, key) => id.is_some() || self.is_message(which, key),
+                    Object::Topic(_) | Object::User(_) => true,
+                    _ => false,
+                };
+                digests.extend(id.map(|id| id.digest()));
+                if needs_state
+                    && let Some(Change::Has { digest, .. } | Change::HasUser { digest, .. }) = self.row(&object)
                 {
-                    digests.extend(self.pair(which, &Bytes::copy_from_slice(key)).map(|pair| pair.digest()));
+                    digests.push(digest);
                 }
             });
         }
@@ -300,6 +325,9 @@ impl<'a> Objects<'a> {
     pub fn row(self, object: &Object<'_>) -> Option<Change> {
         let (digest, deletion) = match *object {
             Object::Queue(id) => return self.queue_row(id).map(Change::HasQueue),
+            Object::User(name) => {
+                return Some(Change::HasUser { name: name.clone(), digest: self.users()?.digest(name)? });
+            }
             Object::Ledger(id, group) => {
                 let partition = self.log(id)?;
                 let digest = self.ledger(id, group)?.digest();
