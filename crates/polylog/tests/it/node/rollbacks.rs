@@ -390,7 +390,8 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
     // One request for each line shows that a key's later orphan replaces its earlier one.
     let said: String = export.lines().map(|line| run(&new, "link orphans republish -", line)).collect();
     assert!(said.contains("conflict: key account") && said.contains("conflict: exchange both"), "{said}");
-    assert_eq!(said.matches("conflict: ").count(), 3, "{said}");
+    assert_eq!(said.matches("conflict: ").count(), 4, "{said}");
+    assert!(said.contains("conflict: user late: needs --apply-changes"), "{said}");
     assert!(said.contains("denies its author") && !get(&new, "bindings").to_string().contains("unbound"), "{said}");
     assert_eq!(records("t"), "account=first,account=newest,other=1,other=2,");
     assert_eq!(records("fresh"), "k=v,");

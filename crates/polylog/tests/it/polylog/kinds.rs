@@ -2,7 +2,7 @@
 //! Creates one object of every kind on real brokers, and checks each answer of `ops::admin::kinds`.
 
 use super::golden::{fixture::Site, kinds::census};
-use crate::node::sites::{listener, run, start, try_run};
+use crate::node::sites::{listener, run, start};
 use crate::node::tls::file;
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;
@@ -380,12 +380,11 @@ fn a_failback_knows_every_kind() {
     run(&other, "link wait dr", "");
     let said = run(&home, "link orphans export", "");
     let orphans: String = said.split_inclusive('\n').filter(|line| line.starts_with('{')).collect();
-    // The export asks for this step, because a definition returns only to an owner who exists.
-    assert!(said.contains("user ann"), "{said}");
-    run(&other, "user create ann --no-password", "");
-    step(&other, r#"PUT permissions/ann {"configure":".*","write":".*","read":".*"}"#).unwrap();
-    // The conflicts, such as SQL's jobs, may fail the command.
-    println!("{:?}", try_run(&other, "link orphans republish -", &orphans));
+    for _repeat in 0..2 {
+        let said = run(&other, "link orphans republish - --apply-changes", &orphans);
+        assert!(!said.contains("conflict"), "{said}");
+    }
+    assert!(step(&other, "GET sql/objects/s").unwrap().contains("resuming it is a replay"));
     expect(&other, "a failback", |kind| stays_if(kind.answers().failback));
 }
 
