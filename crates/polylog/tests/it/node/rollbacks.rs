@@ -4,7 +4,7 @@
 //! The source writes `a`, an image is taken, and the source writes `b`. The image starts, and the source writes `x` and
 //! `y`. Each row has a namespace and a link of its own, so that one pair of brokers serves all rows.
 
-use super::sites::run;
+use super::sites::{listener, run, try_run};
 use crate::support::mqtt_client::MqttClient;
 use crate::support::process::{Node, TestDir, polylog, serve, until};
 use crate::support::rocketmq_client::{RocketMqClient, request};
@@ -412,4 +412,130 @@ fn a_failover_keeps_lag_true_and_the_way_back_brings_everything_and_replaces_not
     assert!(MqttClient::connect(&new, "id=lamp durable").hear().starts_with("publish lamp/set on"));
     all(&old, &["link orphans discard --yes"]);
     assert_eq!(get(&old, "site")["orphan_records"], 0);
+}
+
+fn run_all(site: &Node, lines: &str) {
+    for line in lines.split(';') {
+        let (line, input) = line.split_once(" < ").unwrap_or((line, ""));
+        run(site, line, input);
+    }
+}
+
+/// Creates the mirror, or tells it the home's new port.
+fn dial(mirror: &Node, home: &Node) {
+    run(mirror, &format!("link create dr --kind mirror --from {}", listener(home)), "");
+}
+
+fn export(site: &Node) -> String {
+    run(site, "link orphans export", "").split_inclusive('\n').filter(|line| line.starts_with('{')).collect()
+}
+
+fn admits(site: &Node, login: &str) -> bool {
+    try_run(site, &format!("queue list --namespace / --login {login}"), "").0 == 0
+}
+
+#[test]
+fn the_old_homes_changes_return_on_request_and_replace_nothing_that_the_new_home_has_changed() {
+    let dir = TestDir::new();
+    let mut old = start(&dir.data(), None);
+    let new = start(&dir.path().join("new"), None);
+    let retain = |site: &Node, topics: &[&str], value: &str| {
+        let mut client = MqttClient::connect(site, "id=app");
+        for topic in topics {
+            assert!(client.ask(&format!("publish {topic} {value} retain qos=1 id=1")).starts_with("puback"));
+        }
+    };
+    for user in ["ann", "bob", "both", "gone", "shared"] {
+        run_all(&old, &format!("user create {user} --tag management < first; permission set {user} --read .*"));
+    }
+    run_all(&old, "namespace create shop; permission set shared --read .* --namespace shop");
+    run_all(&old, "topic create t; queue create q");
+    retain(&old, &["door", "both"], "first");
+    dial(&new, &old);
+    run_all(&new, "link wait dr; link pause dr");
+    until(|| get(&old, "connections?protocol=links")["total"] == 0);
+
+    run_all(&old, "user password ann < old; user password both < old; user password gone < old; user delete bob --yes");
+    run_all(&old, "rule add ann --deny read --topic t; policy set short ^q max-length=1");
+    run_all(&old, "topic alter t --config retention.ms=9876543210");
+    retain(&old, &["door", "both", "fresh"], "old");
+    run_all(&new, "link promote --force; user password both < new; user password shared < new; user delete gone --yes");
+    retain(&new, &["both"], "new");
+    let fill = || (0..2).for_each(|_| call(&new, "POST /v1/messages", json!({ "key": "q", "payload": "m" })));
+    fill();
+    run_all(&new, "link resume dr");
+    until(|| get(&old, "site")["role"] == "mirror");
+    run_all(&new, "link wait dr");
+    until(|| get(&new, "links/dr")["warning"].to_string().contains("shared"));
+    old.kill();
+    let orphans = export(&start(&dir.data(), None));
+
+    let said = run(&new, "link orphans republish -", &orphans);
+    for part in ["user ann: needs", "user bob deleted", "user both: both sites", "short", "9876543210", "door"] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    assert!(admits(&new, "ann:first") && admits(&new, "bob:first"));
+    let (code, said) = try_run(&new, "link orphans republish - --apply-changes", &orphans);
+    assert!(code == 1 && said.contains("would delete messages"), "{said}");
+    assert_eq!(get(&new, "queues/q")["ready"], 2);
+    run_all(&new, "queue purge q --yes");
+    run(&new, "link orphans republish - --apply-changes", &orphans);
+    fill();
+    assert_eq!(get(&new, "queues/q")["ready"], 1);
+    let logins = ["ann:first", "ann:old", "bob:first", "both:old", "both:new", "gone:old"];
+    assert_eq!(Vec::from_iter(logins.into_iter().filter(|login| admits(&new, login))), ["ann:old", "both:new"]);
+    assert!(get(&new, "rules").to_string().contains("deny"));
+    for (topic, value) in [("door", "old"), ("both", "new"), ("fresh", "old")] {
+        let mut client = MqttClient::connect(&new, "id=reader");
+        client.ask(&format!("subscribe 1 {topic}:0"));
+        assert!(client.hear().starts_with(&format!("publish {topic} {value}")), "{topic}");
+    }
+}
+
+#[test]
+fn after_a_split_no_schema_changes_its_meaning_and_no_revocation_is_lost_in_silence() {
+    let dir = TestDir::new();
+    let image = dir.path().join("image");
+    let mut home = start(&dir.data(), None);
+    let mirror = start(&dir.path().join("mirror"), None);
+    let register = |site: &Node, name: &str, field: &str| {
+        let schema = json!({ "type": "record", "name": name, "fields": [{ "name": "f", "type": field }] });
+        let reference = json!({ "name": field, "subject": field, "version": 1 });
+        let references = if field.len() == 1 { vec![reference] } else { Vec::new() };
+        let body = json!({ "schema": schema.to_string(), "references": references });
+        call(site, &format!("POST /v1/subjects/{name}/versions"), body);
+    };
+    run_all(&home, "topic create t; user create bob --tag management < first; permission set bob --read .*");
+    dial(&mirror, &home);
+    run_all(&mirror, "link wait dr");
+    home.signal("-STOP");
+    assert!(Command::new("cp").arg("-R").arg(dir.data()).arg(&image).status().unwrap().success());
+    home.signal("-CONT");
+    // The restored home will give the ids of A and B to other schemas, and will have another B, to which C refers.
+    for (id, (name, field)) in (1u8..).zip([("A", "int"), ("B", "int"), ("C", "B"), ("D", "int"), ("E", "D")]) {
+        register(&home, name, field);
+        let value = format!("\0\0\0\0{}\u{2}", char::from(id));
+        call(&home, "POST /v1/topics/t/records", json!({ "key": name, "value": value }));
+    }
+    run_all(&home, "user delete bob --yes");
+    run_all(&mirror, "link wait dr");
+    home.kill();
+    let home = start(&image, None);
+    register(&home, "X", "string");
+    register(&home, "B", "string");
+    dial(&mirror, &home);
+    until(|| get(&home, "links/dr")["state"] == "split");
+    run_all(&home, "link promote --force");
+    until(|| get(&mirror, "site")["term"] == 2);
+    run_all(&mirror, "link wait dr");
+    register(&home, "Y", "string");
+
+    let (code, said) = try_run(&home, "link orphans republish -", &export(&mirror));
+    let has = |subject: &char| home.get(&format!("/v1/subjects/{subject}/versions/1")).0 == 200;
+    assert_eq!(String::from_iter("ACDE".chars().filter(has)), "DE", "{said}");
+    assert!(code == 1 && said.contains("schema id 1 names another schema"), "{said}");
+    assert!(said.contains("user bob: needs --apply-changes"), "{said}");
+    run(&home, "link orphans republish - --apply-changes", &export(&mirror));
+    assert!(!admits(&home, "bob:first"));
+    assert_eq!(run(&home, &format!("consume t --format %k --server {}", home.kafka), ""), "DE");
 }

@@ -389,6 +389,29 @@ fn a_failback_knows_every_kind() {
 }
 
 #[test]
+fn no_kind_that_the_old_home_has_left_unchanged_becomes_an_orphan() {
+    let dir = TestDir::new();
+    let home = with_samples(start(&dir, "home"));
+    let other = start(&dir, "other");
+    run(&other, "namespace create standby", "");
+    run(&other, "permission set guest --configure .* --write .* --read .* --namespace standby", "");
+    mirror(&home, &other, "standby");
+    for line in [
+        "link pause dr",
+        "link promote --force",
+        "permission set ann --read .*",
+        "policy clear short",
+        "topic alter t --config retention.ms=10d",
+        "link resume dr",
+    ] {
+        run(&other, &format!("{line} --namespace standby"), "");
+    }
+    until(|| home.get("/v1/site").1.contains(r#""role":"mirror""#));
+    run(&other, "link wait dr --namespace standby", "");
+    assert_eq!(run(&home, "link orphans export", ""), "");
+}
+
+#[test]
 fn the_guide_has_the_answers_of_every_kind() {
     let row = |kind: &Kind| {
         let Answers { topic, user, namespace, file, foreign_file, backup, mirror, failback, audit } = kind.answers();
