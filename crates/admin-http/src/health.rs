@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// A home site that starts waits this long for its mirrors. A dial takes 10 s at most, and the pause after it 5 s.
 const MIRROR_WAIT: Duration = Duration::from_secs(30);
+/// A probe waits this long for the states of the links, so that a busy shard does not fail the probe.
+const LINKS_WAIT: Duration = Duration::from_millis(500);
 
 /// With a `namespace`, only that namespace's home site is ready. A missing namespace gets the answer of a mirror.
 pub async fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
@@ -20,6 +22,12 @@ pub async fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
         if catalog.access.namespace(name).is_none_or(|found| catalog.site_role(found.id).refusal().is_some()) {
             return (StatusCode::SERVICE_UNAVAILABLE, "elsewhere: the vhost is not at home here\n").into_response();
         }
+    }
+    if let (Phase::Ready, Some(name)) = (&phase, namespace)
+        && is_behind_mirror(pages, name).await
+    {
+        let text = "split: a mirror has newer data; run `polylog link promote --force` at the site that shall stay\n";
+        return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     }
     if let (Phase::Ready, Some(name)) = (&phase, namespace)
         && may_be_deposed(pages, name).await
@@ -69,4 +77,13 @@ async fn may_be_deposed(pages: &Pages, name: &str) -> bool {
     (1..pages.about.started_at_ms).contains(&since_ms)
         && pages.serving_since.get().is_none_or(|since| since.elapsed() < MIRROR_WAIT)
         && ops::admin::links::awaits_mirror(host, name).await.unwrap_or(true)
+}
+
+/// Unlike a silent mirror, a mirror that has shown newer data keeps clients away without a time limit.
+async fn is_behind_mirror(pages: &Pages, name: &str) -> bool {
+    let Some(host) = pages.host.get() else { return false };
+    let catalog = host.catalog();
+    let is_behind = ops::admin::links::is_behind_mirror(host, name);
+    catalog.access.namespace(name).is_some_and(|found| catalog.site_status(found.id).term > 0)
+        && matches!(tokio::time::timeout(LINKS_WAIT, is_behind).await, Ok(Ok(true)))
 }

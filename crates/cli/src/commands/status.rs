@@ -13,6 +13,7 @@ use crate::terminal::output::{Output, age, details, plain};
 use clap::Args;
 use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, NodeWord, ShardWord};
 use ops::admin::queues::Totals;
+use ops::alerts::{Alert, AlertSeries};
 use ops::api::shapes::{NodeAnswer, StorageShape};
 use ops::text::bytes;
 use ops::text::counted;
@@ -67,6 +68,10 @@ impl Report {
         self.nodes = Some(api.rows("nodes", "")?);
         self.shards = Some(api.rows("shards", "")?);
         self.cluster = Some(parse(api.call("cluster", "GET", "cluster", None)?)?);
+        let alerts: Vec<Alert> = api.rows("alerts", "")?;
+        for Alert { name, .. } in alerts.iter().filter(|alert| alert.series == AlertSeries::LinkSplit) {
+            self.problems.push(format!("the link {name} is split; see `polylog doctor`"));
+        }
         totals
     }
 

@@ -13,8 +13,8 @@ use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
-use ops::admin::links::OrphanSet;
 use ops::admin::links::shapes::{Link, LinkDirection, LinkKind, LinkState, Site, SiteRole};
+use ops::admin::links::{OrphanKind, OrphanSet};
 use ops::text::shell::quoted;
 
 const LAG: Words = ("Lag", "延迟");
@@ -259,6 +259,7 @@ async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
     let table = Table::new(view, &sets)
         .text(("Topic or queue", "主题或队列"), |it| match it.topic.as_ref().or(it.queue.as_ref()) {
             Some(name) => text::name(name),
+            None if it.kind == OrphanKind::Definitions => html! { (view.t(("Definitions and users", "定义和用户"))) },
             None => html! { (view.t(("Delayed, retained or half messages", "延迟消息、保留消息或半消息"))) },
         })
         .number(("Partition", "分区"), |it| text::maybe(it.partition, |index| html! { (index) }))

@@ -19,7 +19,8 @@ pub fn link_problem(link: &Link) -> Option<Finding> {
         LinkState::Split => (
             Severity::Serious,
             "Both sites believe that they are home, or the home site has gone back in time.".to_owned(),
-            "Promote the site that shall stay home. The other site keeps its new records as orphans.",
+            "Run `polylog link promote --force` at the site that shall stay home. The other site keeps its new records \
+             as orphans.",
         ),
         _ if link.missed_records > 0 => (
             Severity::Serious,

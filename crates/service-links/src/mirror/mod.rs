@@ -34,6 +34,7 @@ pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) 
     };
     let mut has_met = progress.get(MET) == Some(&other_id);
     loop {
+        receiver::review_fresh_copy(&link).await;
         let (own, theirs) = exchange_stances(&link, has_met).await?;
         let meeting = Meeting {
             own_id: sites.own.id,

@@ -93,6 +93,17 @@ pub(crate) async fn receive(link: LinkTask, sites: Sites) -> Result<Infallible, 
     }
 }
 
+/// Ends the warning of a fresh copy once the partitions that were set aside are gone.
+pub(super) async fn review_fresh_copy(link: &LinkTask) {
+    let is_warning = link.common.lock().warnings.contains_key(FRESH_COPY);
+    if is_warning
+        && let Ok(logs::Answer::Kept(kept)) = ask_logs(link, link.home_shard(), logs::Request::Kept).await
+        && !kept.iter().any(|topic| matches!(topic.why, logs::KeptFor::Orphans | logs::KeptFor::Recopy))
+    {
+        link.warn(FRESH_COPY, None);
+    }
+}
+
 impl Follower<'_> {
     async fn answer(&mut self, calls: Vec<Call>) -> Result<Response, Halt> {
         match self.carry_out(calls).await {
@@ -203,8 +214,9 @@ impl Follower<'_> {
                     Ok(Aligned::From { next, .. }) => Some(next),
                     Ok(Aligned::Recopy { why, has_orphans }) => {
                         let address = partitions[at].address;
+                        let next = self.recopy(address, partition, lineage, ancestry, has_orphans).await?;
                         self.warn_of_recopy(address, why);
-                        Some(self.recopy(address, partition, lineage, ancestry, has_orphans).await?)
+                        Some(next)
                     }
                     Err(logs::Error::NotFound) => None,
                     Err(error) => return Err(halt_of(error)),

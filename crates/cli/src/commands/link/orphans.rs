@@ -17,6 +17,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 const COLUMNS: &[Shown] = &[
+    (Column::Text("KIND"), "kind"),
     (Column::Text("TOPIC"), "topic"),
     (Column::Number("PARTITION"), "partition"),
     (Column::Text("QUEUE"), "queue"),

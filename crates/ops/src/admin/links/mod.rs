@@ -25,8 +25,8 @@ pub mod shapes;
 mod site;
 
 pub use orphan_records::{OrphanFailure, OrphanRecord, OrphanRecords, OrphansPublished, PublishOrphans};
-pub use orphans::{OrphanSet, ReleaseOrphans, count_orphans};
-pub use rows::{SiteStats, all_links, all_sites, awaits_mirror, links_of};
+pub use orphans::{OrphanKind, OrphanSet, ReleaseOrphans, count_orphans};
+pub use rows::{SiteStats, all_links, all_sites, awaits_mirror, is_behind_mirror, links_of};
 pub(super) use site::ask_logs;
 
 use super::error::optional;

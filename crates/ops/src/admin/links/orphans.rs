@@ -25,6 +25,9 @@ const READ_BYTES_MAX: u32 = 256 * 1024;
 pub struct OrphanSet {
     /// The id, which changes when the set changes.
     pub id: String,
+    /// The content of the set.
+    #[serde(default)]
+    pub kind: OrphanKind,
     /// The topic; null for a queue, and for delayed, retained or half messages.
     pub topic: Option<String>,
     /// The partition's index.
@@ -33,6 +36,15 @@ pub struct OrphanSet {
     pub queue: Option<String>,
     /// The number of records. In a topic, the number also counts markers and the other records between orphans.
     pub record_count: u64,
+}
+
+/// The content of a set of orphans. `definitions` also covers users and retained messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OrphanKind {
+    #[default]
+    Messages,
+    Definitions,
 }
 
 impl Row for OrphanSet {
@@ -166,7 +178,8 @@ impl Found {
             Found::Queue(queue) => (None, queue.queue.as_deref().map(str::to_owned)),
         };
         let topic = self.topic().map(str::to_owned);
-        OrphanSet { id: self.id(), topic, partition, queue, record_count: self.record_count() }
+        let kind = if let Found::Definitions(_) = self { OrphanKind::Definitions } else { OrphanKind::Messages };
+        OrphanSet { id: self.id(), kind, topic, partition, queue, record_count: self.record_count() }
     }
 }
 

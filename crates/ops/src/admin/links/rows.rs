@@ -47,6 +47,17 @@ pub async fn awaits_mirror(host: &Arc<dyn Host>, namespace: &str) -> Result<bool
     Ok(links_of(&Scope::system(host, namespace)?).await?.iter().any(|link| link.role.is_some() && !has_confirmed(link)))
 }
 
+/// True if a mirror has data that this home site has lost, until an operator promotes either site. Checks no right.
+///
+/// Two promoted sites do not count: taking both out of service would turn their split into an outage.
+pub async fn is_behind_mirror(host: &Arc<dyn Host>, namespace: &str) -> Result<bool> {
+    let is_ahead = |link: &Link| {
+        let is_follower = |other: &OtherSite| other.role == Some(SiteRole::Mirror) && other.term == link.term;
+        link.state == LinkState::Split && link.other_site.as_ref().is_some_and(is_follower)
+    };
+    Ok(links_of(&Scope::system(host, namespace)?).await?.iter().any(is_ahead))
+}
+
 /// The links of the scope's namespace. The scope needs the administrator's right.
 pub async fn links_of(scope: &Scope) -> Result<Vec<Link>> {
     let found = list(scope, &Request::List).await?;

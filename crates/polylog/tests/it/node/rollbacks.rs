@@ -72,7 +72,7 @@ fn rows(site: &Node) -> Vec<Row> {
 
 fn start(data: &Path, bucket: Option<&Bucket>) -> Node {
     let mut command = serve(data);
-    command.args(["--links", "127.0.0.1:0"]).env("POLYLOG_SHARDS", "2");
+    command.args(["--links", "127.0.0.1:0"]).env("POLYLOG_SHARDS", "2").env("POLYLOG_ALERTS_INTERVAL_MS", "500ms");
     if let Some(bucket) = bucket {
         command.args(["--storage", "tiered"]).envs(bucket.env());
     }
@@ -525,7 +525,11 @@ fn after_a_split_no_schema_changes_its_meaning_and_no_revocation_is_lost_in_sile
     register(&home, "B", "string");
     dial(&mirror, &home);
     until(|| get(&home, "links/dr")["state"] == "split");
+    assert!(home.get("/readyz?namespace=%2F").1.starts_with("split"));
+    until(|| try_run(&home, "status", "").1.contains("is split"));
+    assert!(get(&home, "advice").to_string().contains("link promote --force"));
     run_all(&home, "link promote --force");
+    assert_eq!(home.get("/readyz?namespace=%2F").0, 200);
     until(|| get(&mirror, "site")["term"] == 2);
     run_all(&mirror, "link wait dr");
     register(&home, "Y", "string");
@@ -538,4 +542,9 @@ fn after_a_split_no_schema_changes_its_meaning_and_no_revocation_is_lost_in_sile
     run(&home, "link orphans republish - --apply-changes", &export(&mirror));
     assert!(!admits(&home, "bob:first"));
     assert_eq!(run(&home, &format!("consume t --format %k --server {}", home.kafka), ""), "DE");
+    let warns = || get(&mirror, "links/dr")["warning"].to_string().contains("aside");
+    until(warns);
+    assert!(run(&mirror, "link orphans list", "").contains("definitions"));
+    run_all(&mirror, "link orphans discard --yes");
+    until(|| !warns());
 }
