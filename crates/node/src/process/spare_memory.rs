@@ -29,6 +29,9 @@ const PERIOD_CHECKS: u32 = 10;
 const QUIET_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Least growth that justifies a trim.
 const GROWN_BYTES_MIN: u64 = 32 * 1024 * 1024;
+/// A busy thread makes about this much new memory resident in a millisecond.
+const GROWTH_BYTES_PER_MS: u64 = 2 * 1024 * 1024;
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// Sets the allocator thresholds. Call before starting any thread, because every allocation reads them.
 #[cfg(target_env = "gnu")]
@@ -53,8 +56,7 @@ pub fn start(node: &Arc<Node>, limits: &Limits) {
     let node = node.clone();
     node.runtime.clone().spawn(async move {
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let resident_bytes = machine::resident_bytes().unwrap_or(0);
+            let resident_bytes = watch.next_check().await;
             let mut left_bytes = resident_bytes;
             if watch.should_trim(node.metrics.moved_bytes(), resident_bytes) {
                 // Trim on a blocking thread, so other tasks keep running.
@@ -70,7 +72,7 @@ pub fn start(node: &Arc<Node>, limits: &Limits) {
     });
 }
 
-/// Judges the resident size once in each `CHECK_INTERVAL`.
+/// Judges the resident size at least once in each `CHECK_INTERVAL`.
 #[derive(Default)]
 struct Watch {
     /// The node is short of memory above this resident size.
@@ -87,6 +89,26 @@ struct Watch {
 impl Watch {
     fn new(limit_bytes: u64, cache_bytes: u64) -> Watch {
         Watch { short_bytes: limit_bytes / 8 * 7, cache_bytes, ..Watch::default() }
+    }
+
+    /// Waits for `CHECK_INTERVAL`, or until a lack of memory calls for a trim. Returns the resident size.
+    ///
+    /// A small allocation splits the hole of a freed response, so the next large response takes new pages. A thousand
+    /// such responses fill a small node in less than one interval. The closer the limit, the shorter is each pause.
+    async fn next_check(&self) -> u64 {
+        let urgent_bytes = self.short_bytes.max(self.least_bytes + GROWN_BYTES_MIN);
+        let mut resident_bytes = machine::resident_bytes().unwrap_or(0);
+        let mut left = CHECK_INTERVAL;
+        loop {
+            let pause = Duration::from_millis(urgent_bytes.saturating_sub(resident_bytes) / GROWTH_BYTES_PER_MS);
+            let pause = pause.max(PAUSE_MIN).min(left);
+            tokio::time::sleep(pause).await;
+            left -= pause;
+            resident_bytes = machine::resident_bytes().unwrap_or(0);
+            if left.is_zero() || resident_bytes > urgent_bytes {
+                return resident_bytes;
+            }
+        }
     }
 
     fn should_trim(&mut self, moved_bytes: u64, resident_bytes: u64) -> bool {
