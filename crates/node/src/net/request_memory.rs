@@ -264,10 +264,18 @@ impl Pool {
         let memory = charge.memory();
         let bytes_max = self.budget.bytes_max();
         // Responses cannot wait, so the budget can be overdrawn. Then only the owners who hold much must stop.
-        let is_blameless = || self.budget.used_bytes() <= bytes_max / 2 * 3 || memory.owner_bytes() < bytes_max / 64;
+        let used_bytes = self.budget.used_bytes();
+        let holds_little = || memory.owner_bytes() < bytes_max / 64;
+        let is_blameless = || used_bytes <= bytes_max / 2 * 3 || holds_little();
+        // One user's unread responses end at twice the budget ([`Share::is_excessive`]). Without this room, every other
+        // user's request above a page would wait for the privilege, and so for the eviction of its holder.
+        let is_beside_overdraft =
+            || (bytes_max + 1..bytes_max.saturating_mul(5) / 2).contains(&used_bytes) && holds_little();
         if memory.has_capacity(Size::Large, SMALL_READ_BYTES) {
             usize::MAX
-        } else if charge.bytes() < STEP_BYTES && memory.has_capacity(Size::Small, SMALL_READ_BYTES) {
+        } else if (charge.bytes() < STEP_BYTES && memory.has_capacity(Size::Small, SMALL_READ_BYTES))
+            || (!memory.is_unauthenticated() && is_beside_overdraft())
+        {
             SMALL_READ_BYTES
         } else if charge.bytes() == 0 && !memory.is_unauthenticated() && is_blameless() {
             PAGE_BYTES
@@ -467,6 +475,16 @@ mod tests {
         assert!(second.share.is_excessive() && !inflated.share.is_excessive());
         drop(inflated);
         assert!(second.is_woken() && !second.share.is_overdrawn());
+    }
+
+    #[test]
+    fn one_users_overdraft_makes_no_modest_user_wait_for_the_privilege() {
+        let memory = RequestMemory::new(64 * MIB as u64, Arc::default());
+        let [mut unread, mut privileged] = ["eve"; 2].map(|name| Sender::user(&memory, name));
+        unread.hold(128 * MIB);
+        assert!(privileged.read_all(MIB) && privileged.share.is_privileged());
+        let mut ann = Sender::user(&memory, "ann");
+        assert!(ann.read_all(MIB / 2) && !ann.read_all(2 * MIB));
     }
 
     #[test]
