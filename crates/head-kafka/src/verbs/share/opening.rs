@@ -20,6 +20,10 @@ use model::{Offset, PartitionId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// A request about one partition can start a search of its whole topic. The search goes in pages of this size, so that
+/// its memory does not grow with the topic.
+const SEARCH_PARTITIONS_MAX: usize = 1024;
+
 /// The ledgers of one group.
 pub struct Opener<'a> {
     pub task: &'a Task,
@@ -82,8 +86,7 @@ impl Opener<'_> {
     /// `resets` holds the offsets that the caller is about to set, by partition index. Such a partition opens at that
     /// offset, or a crash before the reset would leave the group at a position that nobody has chosen.
     pub async fn open_last(&self, topic: &Topic, resets: &BTreeMap<usize, Offset>) -> Result<(), Refusal> {
-        let found = self.find(topic.partitions.iter().map(|place| (place.shard, place.partition))).await?;
-        let (start, first) = match found.iter().map(|ledger| ledger.index as usize).max() {
+        let (start, first) = match self.highest_index(topic).await? {
             Some(highest) => (Start::First, highest + 1),
             None => (Start::End, topic.partitions.len().saturating_sub(1)),
         };
@@ -92,6 +95,17 @@ impl Opener<'_> {
             self.open(place.shard, place.partition, start).await?;
         }
         Ok(())
+    }
+
+    /// The highest partition of the topic that has a ledger.
+    async fn highest_index(&self, topic: &Topic) -> Result<Option<usize>, Refusal> {
+        for page in topic.partitions.rchunks(SEARCH_PARTITIONS_MAX) {
+            let found = self.find(page.iter().map(|place| (place.shard, place.partition))).await?;
+            if let Some(highest) = found.iter().map(|ledger| ledger.index as usize).max() {
+                return Ok(Some(highest));
+            }
+        }
+        Ok(None)
     }
 
     /// Opens each ledger at the first record that is at most `duration_ms` old.
