@@ -66,6 +66,8 @@ pub struct Held {
 struct Pool {
     budget: Budget,
     has_waiters: AtomicBool,
+    /// Memory that could not wait has filled the room that the shares keep free for modest owners.
+    has_overdraft: AtomicBool,
     waiting: Mutex<Waiting>,
 }
 
@@ -112,6 +114,7 @@ impl RequestMemory {
         let pool = |bytes_max| Pool {
             budget: Budget::new(SETTING, bytes_max),
             has_waiters: AtomicBool::new(false),
+            has_overdraft: AtomicBool::new(false),
             waiting: Mutex::default(),
         };
         Arc::new(RequestMemory { users: pool(bytes_max), unauthenticated_clients: pool(bytes_max / 8), metrics })
@@ -132,10 +135,14 @@ impl Share {
     ///
     /// # Errors
     /// The connection is an unauthenticated client's, and the memory for sessions has no room for its first bytes.
+    /// Or its login adds a large request to an owner who has overdrawn the budget too far.
     pub fn set(&mut self, held: Held) -> Result<(), Exhausted> {
         let is_unauthenticated = self.login.memory().is_unauthenticated();
-        if self.member.as_ref().is_some_and(|member| member.charge.memory().is_unauthenticated() != is_unauthenticated)
-        {
+        let has_logged_in = self
+            .member
+            .as_ref()
+            .is_some_and(|member| member.charge.memory().is_unauthenticated() != is_unauthenticated);
+        if has_logged_in {
             self.leave();
         }
         let live_bytes = held.input_bytes + held.output_bytes;
@@ -152,6 +159,12 @@ impl Share {
             if !keeps_privilege {
                 pool.settle(member, bytes - login_bytes);
             }
+        }
+        // A signed request is read before its user is known, so no share has limited what the login brings along.
+        if has_logged_in && bytes >= STEP_BYTES && self.is_excessive() {
+            let outcome = "closed: the user's running requests exceed its share of the memory";
+            self.login.memory().refused("its connection", SETTING, outcome);
+            return Err(Exhausted);
         }
         self.login.try_resize(login_bytes)
     }
@@ -267,10 +280,10 @@ impl Pool {
         let used_bytes = self.budget.used_bytes();
         let holds_little = || memory.owner_bytes() < bytes_max / 64;
         let is_blameless = || used_bytes <= bytes_max / 2 * 3 || holds_little();
-        // One user's unread responses end at twice the budget ([`Share::is_excessive`]). Without this room, every other
+        // One user's overdraft ends at twice the budget ([`Share::is_excessive`]). Without this room, every other
         // user's request above a page would wait for the privilege, and so for the eviction of its holder.
         let is_beside_overdraft =
-            || (bytes_max + 1..bytes_max.saturating_mul(5) / 2).contains(&used_bytes) && holds_little();
+            || self.has_overdraft.load(Ordering::Relaxed) && used_bytes / 5 * 2 < bytes_max && holds_little();
         if memory.has_capacity(Size::Large, SMALL_READ_BYTES) {
             usize::MAX
         } else if (charge.bytes() < STEP_BYTES && memory.has_capacity(Size::Small, SMALL_READ_BYTES))
@@ -324,6 +337,7 @@ impl Pool {
     fn settle(&self, member: &mut Member, bytes: usize) {
         let has_shrunk = bytes < member.charge.bytes();
         member.charge.resize(bytes);
+        self.track_overdraft(member.charge.memory());
         let state = std::mem::replace(&mut member.state, State::Reading);
         // A waiter that this check misses still gets its turn through the privilege.
         if state == State::Reading && !(has_shrunk && self.has_waiters.load(Ordering::Relaxed)) {
@@ -346,6 +360,19 @@ impl Pool {
         }
         if has_shrunk || had_privilege {
             self.wake(waiting);
+        }
+    }
+
+    /// Reading gives one owner at most seven eighths of the budget, and all owners at most the budget.
+    #[inline]
+    fn track_overdraft(&self, client: &ClientMemory) {
+        let used_bytes = self.budget.used_bytes();
+        let share_bytes = self.budget.bytes_max() / 8 * 7;
+        let had_overdraft = self.has_overdraft.load(Ordering::Relaxed);
+        let has_overdraft = used_bytes > share_bytes
+            && (had_overdraft || used_bytes > self.budget.bytes_max() || client.owner_bytes() > share_bytes);
+        if has_overdraft != had_overdraft {
+            self.has_overdraft.store(has_overdraft, Ordering::Relaxed);
         }
     }
 
@@ -481,10 +508,19 @@ mod tests {
     fn one_users_overdraft_makes_no_modest_user_wait_for_the_privilege() {
         let memory = RequestMemory::new(64 * MIB as u64, Arc::default());
         let [mut unread, mut privileged] = ["eve"; 2].map(|name| Sender::user(&memory, name));
-        unread.hold(128 * MIB);
-        assert!(privileged.read_all(MIB) && privileged.share.is_privileged());
-        let mut ann = Sender::user(&memory, "ann");
-        assert!(ann.read_all(MIB / 2) && !ann.read_all(2 * MIB));
+        for mib in [63, 129] {
+            unread.hold(mib * MIB);
+            assert!(privileged.read_all(MIB) && privileged.share.is_privileged());
+            let mut ann = Sender::user(&memory, "ann");
+            assert!(ann.read_all(MIB - 1) && !ann.read_all(2 * MIB));
+        }
+        let is_admitted = ["eve", "ann"].map(|name| {
+            let mut signed = Sender::unauthenticated(&memory, 1);
+            signed.hold(MIB);
+            signed.client.try_assign(Owner::User { name: name.into(), vhost: name.into() }).unwrap();
+            signed.share.set(Held { input_bytes: MIB, ..Held::default() }).is_ok()
+        });
+        assert_eq!(is_admitted, [false, true]);
     }
 
     #[test]
