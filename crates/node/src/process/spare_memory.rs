@@ -21,6 +21,10 @@ use std::time::Duration;
 
 /// Large enough for frame bodies, segment parts and blob reads.
 const BUFFER_BYTES_KEPT: i32 = 4 * 1024 * 1024;
+/// A small node cannot afford the holes that large messages leave in the heap: under a flood of 4 MB messages, they
+/// took 200 MiB. It reuses only frames and segment parts, and pays for each larger buffer with page faults.
+const SMALL_NODE_BUFFER_BYTES_KEPT: i32 = 1536 * 1024;
+const SMALL_NODE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Traffic is judged over a period of this many checks.
@@ -37,10 +41,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
 pub fn set_bounds() {
+    let is_small = machine::memory_limit_bytes() <= SMALL_NODE_BYTES_MAX;
+    let kept_bytes = if is_small { SMALL_NODE_BUFFER_BYTES_KEPT } else { BUFFER_BYTES_KEPT };
     // SAFETY: `mallopt` takes integers and only sets allocator parameters. No library wraps the call. On failure the
     // threshold stays dynamic, which only retains more memory.
     unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, BUFFER_BYTES_KEPT);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, kept_bytes);
         // Pinning the mmap threshold also freezes the trim threshold, which would stay at 128 KiB.
         libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * BUFFER_BYTES_KEPT);
     }
