@@ -81,7 +81,10 @@ fn nothing_is_deleted_or_shortened_without_prune_and_its_question() {
 #[test]
 fn changes_that_are_harmless_alone_cost_no_message_together() {
     let cli = Cli::new();
-    let policy = |name, pattern, length_max, priority| json!({ "name": name, "pattern": pattern, "definition": { "max-length": length_max }, "priority": priority });
+    let policy = |name, pattern, length_max, priority| {
+        let definition = json!({ "max-length": length_max });
+        json!({ "name": name, "pattern": pattern, "definition": definition, "priority": priority })
+    };
     let policies = |all: &[Value]| json!({ "policies": all });
     cli.run("queue create q").ok();
     apply(&cli, "--prune --yes", policies(&[policy("keep", "q", 9, 5)])).ok();
