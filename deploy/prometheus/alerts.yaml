@@ -168,6 +168,7 @@ groups:
           summary: "{{ $labels.instance }} cannot use a log store"
       - alert: PolylogClockAhead
         expr: max by (job, instance) (polylog_expiry_held) > 0
+        for: 0s
         labels: { rule: clock-ahead, severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a clock far ahead of its data; expiry resumes within an hour"
