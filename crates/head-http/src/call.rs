@@ -9,7 +9,7 @@ use crate::output::Output;
 use bytes::Bytes;
 use contract::NodeInfo;
 use contract::memory::ClientMemory;
-use contract::tasks::{OWN_WATCH_MIN, Shared, Task};
+use contract::tasks::{OWN_WATCH_MIN, Shared, Task, WorkingSet};
 use kernel::api::lease::{Acquired, LeaseError};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -33,6 +33,10 @@ pub struct Call {
 }
 
 impl Call {
+    pub(crate) fn working_set(&self) -> WorkingSet<'_> {
+        WorkingSet::of(&self.task, &self.memory)
+    }
+
     /// If a shard moves to another node during a long poll, the poll can fail with `LogFailed`. In a cluster, answer
     /// "no messages" instead, so that the client polls again. Any lease that the old node granted expires by itself.
     pub fn empty_after_take_over(&self, polled: Result<Acquired, LeaseError>) -> Result<Acquired, LeaseError> {

@@ -5,6 +5,7 @@
 
 use crate::message::Response;
 use contract::login;
+use contract::memory::Exhausted;
 use kernel::api::error::{LocateError, PublishError, ReadError};
 use kernel::api::lease::LeaseError;
 use kernel::api::queue::QueueError;
@@ -169,6 +170,12 @@ fn storage_failed() -> Refusal {
 
 fn too_large(bytes_max: u32) -> Refusal {
     Kind::BodyTooLarge.because(format!("the destination takes at most {bytes_max} bytes at once"))
+}
+
+impl From<Exhausted> for Refusal {
+    fn from(_: Exhausted) -> Refusal {
+        Refusal::no_memory()
+    }
 }
 
 impl From<login::Refusal> for Refusal {

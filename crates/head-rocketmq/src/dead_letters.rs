@@ -79,7 +79,7 @@ impl Broker {
     pub fn count_dead_letters(&self, group: &str, waiting: Range<u64>) -> u64 {
         // Unchecked: only a count leaves this function, and the caller has got the offsets.
         let topic = self.as_system().topic(&format!("{DEAD_LETTER_PREFIX}{group}"), Action::Describe);
-        topic.map(|topic| self.catalog().gaps_at(&topic.stored, 0)).unwrap_or_default().count_in(waiting)
+        topic.map(|topic| topic.stored.gaps_at(&self.catalog(), 0)).unwrap_or_default().count_in(waiting)
     }
 
     /// Sends the oldest waiting dead letters back, each with a fresh count of attempts.
@@ -175,7 +175,7 @@ impl Broker {
             self.check_attached(&destination.topic, Action::Write)?;
             let topic = self.own_topic(&destination.topic).await?;
             if destination.is_leased {
-                self.manage(group, &topic, &topic.stored.partitions, LedgerAction::Open(Start::First)).await?;
+                self.manage(group, &topic, &[topic.queue(0)?], LedgerAction::Open(Start::First)).await?;
             }
             self.append_batch(&topic, 0, messages).await?;
         }

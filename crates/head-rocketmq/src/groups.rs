@@ -148,28 +148,28 @@ impl Broker {
     }
 
     pub fn topic_terms(&self, group: &str, topic: &Topic) -> impl Future<Output = Result<TopicTerms, Error>> + use<> {
-        self.coordinate(Verb::Terms { group: group.to_owned(), topic_id: topic.stored.id.0 })
+        self.coordinate(Verb::Terms { group: group.to_owned(), topic_id: topic.stored.id().0 })
     }
 
     pub async fn put_topic_terms(&self, group: &str, topic: &Topic, terms: TopicTerms) -> Result<(), Error> {
-        self.coordinate(Verb::PutTerms { group: group.to_owned(), topic_id: topic.stored.id.0, terms }).await
+        self.coordinate(Verb::PutTerms { group: group.to_owned(), topic_id: topic.stored.id().0, terms }).await
     }
 
     pub async fn committed(&self, group: &str, topic: &Topic, queue: u32) -> Result<Option<u64>, Error> {
-        self.coordinate(Verb::Offset { group: group.to_owned(), topic_id: topic.stored.id.0, queue }).await
+        self.coordinate(Verb::Offset { group: group.to_owned(), topic_id: topic.stored.id().0, queue }).await
     }
 
     /// Lists committed offsets. `None` selects every group that the caller may describe, or every topic.
     pub async fn offsets(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Vec<Committed>, Error> {
         let group = group.map(str::to_owned);
-        let topic_id = topic.map(|topic| topic.stored.id.0);
+        let topic_id = topic.map(|topic| topic.stored.id().0);
         self.coordinate(Verb::Offsets { group, topic_id }).await
     }
 
     /// Stores an offset of an existing group.
     pub async fn commit(&self, group: &str, topic: &Topic, queue: u32, offset: u64) -> Result<(), Error> {
         topic.queue(queue)?;
-        let committed = Committed { group: group.to_owned(), topic_id: topic.stored.id.0, queue, offset };
+        let committed = Committed { group: group.to_owned(), topic_id: topic.stored.id().0, queue, offset };
         self.coordinate(Verb::Commit(committed)).await
     }
 }

@@ -20,6 +20,8 @@ use std::ops::Range;
 const WAVE_QUEUES_MAX: usize = 256;
 /// The memory of one position: in its map, and as a member of a JSON object.
 const POSITION_BYTES: usize = 256;
+/// The description of one queue, with the spans that callers derive from it: the whole span and two recent ones.
+const DESCRIBED_BYTES: usize = size_of::<Described>() + 3 * size_of::<Range<u64>>();
 const DESCRIBE: LedgerAction = LedgerAction::Describe { leases_max: 0 };
 
 /// A group's position in one queue.
@@ -56,7 +58,7 @@ impl Broker {
         let lag = |(queue, span): (u32, &Range<u64>)| {
             let at = positions.get(&queue).copied().unwrap_or_default();
             // A group with leases counts the gaps of forced promotions as finished.
-            let gaps = (at.finished_count == 0).then(|| catalog.gaps_at(&topic.stored, queue));
+            let gaps = (at.finished_count == 0).then(|| topic.stored.gaps_at(&catalog, queue));
             gaps.unwrap_or_default().count_in(at.progress().max(span.start)..span.end)
         };
         (0..).zip(spans).map(lag).sum()
@@ -65,7 +67,7 @@ impl Broker {
     /// `None` selects every group or topic that the caller may describe.
     pub async fn positions(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Positions, Error> {
         let offsets = self.offsets(group, topic).await?;
-        self.reserve(offsets.len() * POSITION_BYTES)?;
+        self.working_set().reserve(offsets.len(), POSITION_BYTES)?;
         let catalog = self.catalog();
         let mut positions = Positions::new();
         let mut track = |group: &str, name: &str, queue, at: Position| {
@@ -87,7 +89,7 @@ impl Broker {
             }
         }
         let ledgers = self.ledgers(group, 0).await?;
-        self.reserve(ledgers.len() * POSITION_BYTES)?;
+        self.working_set().reserve(ledgers.len(), POSITION_BYTES)?;
         for one in ledgers {
             track(&one.group, &one.source, one.index, Position::of(&one));
         }
@@ -118,8 +120,9 @@ impl Broker {
     async fn describe_queues(&self, topic: &Topic) -> Result<Vec<Described>, Error> {
         let reader = self.acting_as(topic.ctx.clone());
         let describe = |partition| Command::Describe(Describe { partition, producers_max: 0 });
-        let mut queues = Vec::with_capacity(topic.stored.partitions.len());
-        for wave in topic.stored.partitions.chunks(WAVE_QUEUES_MAX) {
+        let places = topic.stored.partitions(self.working_set(), DESCRIBED_BYTES)?;
+        let mut queues = Vec::with_capacity(places.len());
+        for wave in places.chunks(WAVE_QUEUES_MAX) {
             let asks: Vec<_> = wave.iter().map(|at| reader.ask(at.shard, describe(at.partition))).collect();
             for asked in asks {
                 let Reply::Described(described) = asked.await else { return Err(Error::unexpected()) };
@@ -136,14 +139,14 @@ impl Broker {
         // Unchecked: `committed` has asked about the group, and the caller about the topic.
         let ledgers = self.as_system().manage_on(at.shard, Some(group), Some(at.partition), DESCRIBE).await?;
         let offset = committed.max(ledgers.first().map(|ledger| ledger.floor.0));
-        Ok(offset.map(|offset| self.catalog().gaps_at(&topic.stored, queue).skip(offset)))
+        Ok(offset.map(|offset| topic.stored.gaps_at(&self.catalog(), queue).skip(offset)))
     }
 
     /// Moves the group to these (queue, offset) pairs. Leases end, and connected consumers follow.
     pub async fn reset(&self, group: &str, topic: &Topic, offsets: &[(u32, u64)]) -> Result<(), Error> {
         let places = offsets.iter().map(|(queue, _)| topic.queue(*queue)).collect::<Result<Vec<_>, _>>()?;
         let name = topic.name().to_owned();
-        let topic_id = topic.stored.id.0;
+        let topic_id = topic.stored.id().0;
         let reset = Verb::Reset { group: group.to_owned(), topic: name, topic_id, offsets: offsets.to_vec() };
         self.coordinate::<()>(reset).await?;
         let reader = self.acting_as(topic.ctx.clone());

@@ -204,7 +204,8 @@ impl Broker {
         let reader = self.acting_as(topic.ctx.clone());
         let mut matches = Vec::new();
         let mut bytes = 0;
-        for (queue, at) in (0..).zip(topic.stored.partitions.iter()) {
+        // The search asks one queue at a time, and keeps only its bounded matches.
+        for (queue, at) in (0..).zip(topic.stored.partitions(self.working_set(), 0)?) {
             let mut before = None;
             while matches.len() < search.count_max && bytes < FOUND_BYTES_MAX {
                 let Search { kind, term, times_ms, count_max } = search.clone();

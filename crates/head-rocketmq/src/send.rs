@@ -167,7 +167,7 @@ impl Broker {
             check_labels(topic, message)?;
             has_keys &= writer.push(&mut builder, message, store_ms);
         }
-        let wait_ms = overload::wait_ms(&topic.stored.settings.stored).filter(|_| topic.is_answered);
+        let wait_ms = overload::wait_ms(&topic.stored.settings().stored).filter(|_| topic.is_answered);
         // The group's offset passes a message once its copy is in one of the group's own topics.
         let needs_sync = [DEAD_LETTER_PREFIX, RETRY_PREFIX].iter().any(|prefix| topic.name().starts_with(prefix));
         let command =
@@ -190,7 +190,7 @@ impl Broker {
         if planted(Bug::RecallIgnored) {
             return Ok(message_id);
         }
-        let recall = Recall { topic: topic.stored.name.clone(), id: message_id.clone().into(), due_ms };
+        let recall = Recall { topic: topic.stored.name().clone(), id: message_id.clone().into(), due_ms };
         match self.acting_as(topic.ctx).ask(self.home_shard(), Command::Recall(recall)).await {
             Reply::Done(done) => Ok(done.map(|_| message_id)?),
             _ => Err(Error::unexpected()),
@@ -209,7 +209,7 @@ impl Broker {
         let name = format!("{}{group}", topics::RETRY_PREFIX);
         self.check_attached(&name, Action::Write)?;
         let topic = self.own_topic(&name).await?;
-        if delay.is_none() && topic.stored.settings.ack() == Ack::Written {
+        if delay.is_none() && topic.stored.settings().ack() == Ack::Written {
             // A route without a delay would get its reply before the sync.
             delays::clear(&mut message.properties);
             return self.append(&topic, 0, &[message]).await.map(|_| Sent::default());
@@ -273,7 +273,7 @@ impl Broker {
         let immunity_s = message.properties.get(properties::CHECK_IMMUNITY_S).and_then(|s| s.parse::<u32>().ok());
         let half = Half {
             topic: topic.name().to_owned(),
-            topic_id: topic.stored.id.0,
+            topic_id: topic.stored.id().0,
             queue,
             id: required(properties::UNIQUE_KEY)?,
             producer_group: required(properties::PRODUCER_GROUP)?,
@@ -316,7 +316,7 @@ fn check_storable(topic: &Topic, message: &Message, batch_bytes: usize) -> Resul
     if topic.message_type() == "LITE" && message.properties.get(properties::LITE_TOPIC).is_some() {
         return Err(Error::IllegalMessage("a message for a lite topic can have no delay or transaction".to_owned()));
     }
-    let settings = &topic.stored.settings;
+    let settings = topic.stored.settings();
     if batch_bytes > settings.batch_bytes_max as usize {
         return Err(PublishError::TooLarge { bytes_max: settings.batch_bytes_max }.into());
     }

@@ -6,13 +6,12 @@
 //! Must not know: what a task does, or either protocol.
 
 use crate::coordinator::{NUMBER, Verb};
-use crate::errors::Error;
 use crate::registrations::Registrations;
 use crate::resends::Resends;
 use crate::settings::Settings;
 use crate::traffic::Tally;
-use contract::memory::{Charge, ClientMemory};
-use contract::tasks::{Shared, Task, TaskId};
+use contract::memory::ClientMemory;
+use contract::tasks::{Shared, Task, TaskId, WorkingSet};
 use contract::{Submission, login};
 use kernel::{Catalog, Command, Ctx};
 use model::{Now, RequestId, ShardId};
@@ -35,8 +34,6 @@ pub struct Broker {
     task: Task,
     pub settings: Arc<Settings>,
     pub(crate) memory: ClientMemory,
-    /// The memory of the rows that the request builds, until its task ends. `None` for a request that builds none.
-    working_set: Option<Shared<Charge>>,
     pub(crate) registrations: Shared<Registrations>,
     pub(crate) tally: Arc<Tally>,
 }
@@ -56,7 +53,7 @@ impl<T> Tasks<T> {
         let memory = self.memory.clone();
         let registrations = self.registrations.clone();
         let tally = self.tally.clone();
-        self.runner.spawn(ctx, |task| start(Broker { task, settings, memory, working_set: None, registrations, tally }))
+        self.runner.spawn(ctx, |task| start(Broker { task, settings, memory, registrations, tally }))
     }
 
     /// Also sends the reports that are due.
@@ -131,18 +128,8 @@ impl<T> Tasks<T> {
 }
 
 impl Broker {
-    /// From now on, each topic that the request looks up reserves one row for each of its queues. A request of a few
-    /// bytes can name a topic of 100,000 queues, and no verb can reach those queues without the lookup.
-    pub(crate) fn with_working_set(self) -> Broker {
-        Broker { working_set: Some(Shared::new(self.memory.charge())), ..self }
-    }
-
-    /// Adds `bytes` to the request's working set, if the request has one.
-    ///
-    /// # Errors
-    /// `Busy` if the client's owner has no room.
-    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Error> {
-        Ok(self.working_set.as_ref().map_or(Ok(()), |charge| charge.lock().try_grow(bytes))?)
+    pub(crate) fn working_set(&self) -> WorkingSet<'_> {
+        WorkingSet::of(&self.task, &self.memory)
     }
 
     /// The same task under another identity.
@@ -166,7 +153,6 @@ impl Broker {
             task,
             settings: self.settings.clone(),
             memory: self.memory.clone(),
-            working_set: self.working_set.clone(),
             registrations: self.registrations.clone(),
             tally: self.tally.clone(),
         }

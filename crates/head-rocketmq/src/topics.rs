@@ -9,6 +9,7 @@ use crate::errors::Error;
 use crate::settings::Settings;
 use crate::tasks::Broker;
 use crate::tunables::Tunable;
+use contract::tasks::TopicView;
 use kernel::api::command::{AlterTopic, Compaction, DeclareTopic, TopicSettings};
 use kernel::api::error::DeclareError;
 use kernel::auth::Action;
@@ -16,6 +17,7 @@ use kernel::catalog::{self, Placement};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::TopicId;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
@@ -58,7 +60,7 @@ const ROW_COPIES: usize = 4;
 /// A topic that the caller may use for one action.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    pub stored: Arc<catalog::Topic>,
+    pub stored: TopicView,
     /// The identity for commands on this topic. The identity is unchecked where `copies.rs` asks in the kernel's place.
     pub ctx: Arc<Ctx>,
     /// The caller, if the topic mixes messages of several topics and each message needs its own request.
@@ -71,13 +73,36 @@ pub struct Topic {
 /// The settings that every create or update states in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    pub read_queues: u32,
-    pub write_queues: u32,
+    /// Both counts are private, so that a verb takes the ids for a loop from `Broker::queue_ids`, which reserves.
+    read_queues: u32,
+    write_queues: u32,
     pub perm: u32,
     pub is_ordered: bool,
 }
 
+/// A choice among the queues of a topic.
+#[derive(Clone, Copy)]
+pub(crate) enum Queues {
+    Readable,
+    /// Readable or writable.
+    Visible,
+}
+
 impl Shape {
+    pub fn new(read_queues: u32, write_queues: u32, perm: u32, is_ordered: bool) -> Shape {
+        Shape { read_queues, write_queues, perm, is_ordered }
+    }
+
+    /// The number of readable queues, to show it or to check one id.
+    pub fn unreserved_read_count(self) -> u32 {
+        self.read_queues
+    }
+
+    /// The number of writable queues, to show it or to choose one queue.
+    pub fn unreserved_write_count(self) -> u32 {
+        self.write_queues
+    }
+
     pub fn of_queues(count: u32) -> Shape {
         Shape { read_queues: count, write_queues: count, perm: PERM_READ | PERM_WRITE, is_ordered: false }
     }
@@ -113,20 +138,25 @@ impl Topic {
                 _ => {}
             }
         }
-        Topic { stored, ctx, requester, shape, is_answered: false }
+        Topic { stored: TopicView::of(stored), ctx, requester, shape, is_answered: false }
     }
 
     pub fn name(&self) -> &str {
-        &self.stored.name
+        self.stored.name()
     }
 
     pub fn queue(&self, id: u32) -> Result<Placement, Error> {
         let illegal = || Error::Invalid(format!("queueId[{id}] is illegal for the topic[{}]", self.name()));
-        self.stored.partitions.get(id as usize).copied().ok_or_else(illegal)
+        self.stored.partition(id).ok_or_else(illegal)
+    }
+
+    /// The memory of one queue in a JSON answer.
+    pub(crate) fn row_bytes(&self) -> usize {
+        ROW_COPIES * (ROW_BYTES + self.name().len())
     }
 
     pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
-        let stored = self.stored.settings.stored.iter();
+        let stored = self.stored.settings().stored.iter();
         stored.filter_map(|(name, value)| Some((name.strip_prefix(ATTRIBUTE_PREFIX)?, &**value)))
     }
 
@@ -186,11 +216,22 @@ pub fn attribute_changes(text: &str) -> impl Iterator<Item = Result<(&str, Optio
 }
 
 impl Broker {
-    /// Like [`Topic::find`], and reserves the request's working set by the size of the topic.
+    /// Like [`Topic::find`], for the task's caller.
     pub fn topic(&self, name: &str, action: Action) -> Result<Topic, Error> {
-        let topic = Topic::find(&self.catalog(), &self.ctx, name, action)?;
-        self.reserve(topic.stored.partitions.len() * ROW_COPIES * (ROW_BYTES + name.len()))?;
-        Ok(topic)
+        Topic::find(&self.catalog(), &self.ctx, name, action)
+    }
+
+    /// The ids of a topic's queues, for a verb that keeps `bytes_each` for every one of them.
+    ///
+    /// # Errors
+    /// `Busy` if the client's owner has no room for that working set.
+    pub(crate) fn queue_ids(&self, topic: &Topic, which: Queues, bytes_each: usize) -> Result<Range<u32>, Error> {
+        let count = match which {
+            Queues::Readable => topic.shape.read_queues,
+            Queues::Visible => topic.shape.read_queues.max(topic.shape.write_queues),
+        };
+        self.working_set().reserve(count as usize, bytes_each)?;
+        Ok(0..count)
     }
 
     /// The shape as routes show it. An operator can hide the write permission to drain the broker.
@@ -284,7 +325,8 @@ impl Broker {
             return Err(conflict(name));
         }
         self.delete_lite_topics(&topic).await?;
-        match self.acting_as(topic.ctx).ask(self.home_shard(), Command::DeleteTopic { topic: topic.stored.id }).await {
+        match self.acting_as(topic.ctx).ask(self.home_shard(), Command::DeleteTopic { topic: topic.stored.id() }).await
+        {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(Error::unexpected()),
         }

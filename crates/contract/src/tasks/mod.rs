@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs the multi-step requests of a session or a service, each written as one `async fn`.
 //!
-//! Owns: the request ids, timers and watches of tasks. Must not know: what a task does, or any protocol.
+//! Owns: the request ids, timers, watches and working sets of tasks. Must not know: what a task does, or any protocol.
 //!
 //! No runtime is involved. The compiler turns each function into a state machine, and the owner's events drive those
 //! machines. Tasks run in the order of their ids, so the same events always yield the same commands. A task may await
@@ -14,12 +14,15 @@ mod follower;
 mod in_flight;
 mod leases;
 mod poll;
+mod working_set;
 
 pub use follower::{Fetched, PartitionFollower};
 pub use in_flight::InFlight;
 pub use leases::Unsent;
+pub use working_set::{TopicView, WorkingScope, WorkingSet};
 
 use crate::login::{self, DriverReply, DriverRequest};
+use crate::memory::Charge;
 use crate::{Limits, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
 use leases::Leases;
@@ -119,6 +122,7 @@ struct State {
     timers: BTreeMap<(u64, u64), TaskId>,
     driver_requests: VecDeque<(TaskId, DriverRequest)>,
     verdicts: BTreeMap<TaskId, DriverReply>,
+    working_sets: BTreeMap<TaskId, Charge>,
 }
 
 impl<T> Tasks<T> {
@@ -149,6 +153,7 @@ impl<T> Tasks<T> {
             timers: BTreeMap::new(),
             driver_requests: VecDeque::new(),
             verdicts: BTreeMap::new(),
+            working_sets: BTreeMap::new(),
         };
         Tasks {
             state: Shared::new(state),
@@ -198,6 +203,7 @@ impl<T> Tasks<T> {
     pub fn cancel(&mut self, task: TaskId) {
         self.taken_bytes -= self.running.remove(&task).map_or(0, |running| running.taken_bytes);
         self.state.lock().verdicts.remove(&task);
+        self.state.lock().working_sets.remove(&task);
         let unsent = self.leases.take(task);
         self.give_back(unsent);
     }
@@ -301,6 +307,7 @@ impl<T> Tasks<T> {
             drop(state);
             if let Poll::Ready(outcome) = running.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 self.running.remove(&task);
+                self.state.lock().working_sets.remove(&task);
                 // An owner that does not ask for the leases has taken over their care.
                 self.take_unsent();
                 self.ended = Some(task);

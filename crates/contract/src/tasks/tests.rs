@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::login::{Proof, Secret};
+use crate::memory::{Budget, Exhausted, SMALL_BYTES_MAX};
 use kernel::api::command::{Isolation, Read};
 use kernel::api::error::ReadError;
 use kernel::api::queue::QueueError;
@@ -279,4 +280,29 @@ fn commands_beyond_the_window_leave_in_order_as_replies_arrive() {
         sent.iter().for_each(|submission| tasks.handle_reply(submission.request_id, Reply::Done(Ok(0))));
     }
     assert_eq!(outcomes(&mut tasks), [WINDOW + 2]);
+}
+
+#[test]
+fn a_working_set_ends_with_its_scope_or_task_and_only_a_large_one_is_refused() {
+    for is_cancelled in [false, true] {
+        let memory = Budget::new("", 0).open([127, 0, 0, 1].into(), "");
+        let own = memory.clone();
+        let mut tasks = Tasks::new(1, at(0));
+        let id = tasks.spawn(ctx(), |task| async move {
+            let working_set = WorkingSet::of(&task, &own);
+            working_set.reserve(10, 100).unwrap();
+            assert_eq!(working_set.reserve(1, SMALL_BYTES_MAX), Err(Exhausted));
+            let scope = working_set.scope();
+            working_set.reserve(5, 100).unwrap();
+            assert_eq!(own.bytes(), 1500);
+            drop(scope);
+            task.watch(1).await;
+        });
+        assert_eq!((tasks.poll_done(), memory.bytes()), (None, 1000));
+        if is_cancelled {
+            tasks.cancel(id);
+        }
+        tasks.handle_wake(1);
+        assert_eq!((tasks.poll_done().is_none(), memory.bytes()), (is_cancelled, 0));
+    }
 }

@@ -19,13 +19,12 @@ use crate::record::{self, Delivery};
 use crate::{Call, Request, Response};
 use bytes::Bytes;
 use contract::memory::Charge;
-use contract::tasks::{Fetched, PartitionFollower, Sleep, Watch};
+use contract::tasks::{Fetched, PartitionFollower, Sleep, TopicView, Watch};
 use kernel::api::command::{Isolation, Locate, LocateBy};
 use kernel::api::error::ReadError;
 use kernel::api::origin::Origin;
 use kernel::api::reply::ReadReply;
 use kernel::auth::{Action, key_matches};
-use kernel::catalog::Topic;
 use kernel::{Command, Ctx, Reply};
 use model::Offset;
 use model::batch::{self, Header, Records};
@@ -53,7 +52,7 @@ const PARTITION_BYTES: usize = 128;
 pub(crate) struct EventStream {
     ctx: Arc<Ctx>,
     credentials: Credentials,
-    topic: Arc<Topic>,
+    topic: TopicView,
     position: Position,
     /// The client has chosen no partitions, so the stream also reads those that the topic gains.
     reads_all: bool,
@@ -96,21 +95,21 @@ impl EventStream {
         let mut stream = EventStream {
             ctx: call.ctx.clone(),
             credentials,
-            position: Position::new(topic.id),
+            position: Position::new(topic.id()),
             topic,
             reads_all: query.text("partitions").is_none(),
             subject,
             followers: BTreeMap::new(),
             last_index: u32::MAX,
             text: format!("retry: {RETRY_MS}\n"),
-            charge: call.memory.try_charge(bytes).map_err(|_| Refusal::no_memory())?,
+            charge: call.memory.try_charge(bytes)?,
         };
         let Some(resumed) = resumed else {
             stream.position.offsets = locate(call, &stream.topic, &indexes, from).await?;
             return Ok(stream);
         };
         // Resuming asks no shard, because a browser gives up for good after the 503 of a take-over.
-        let is_same = resumed.is_of(stream.topic.id);
+        let is_same = resumed.is_of(stream.topic.id());
         let known = |index: &u32| resumed.offsets.get(index).copied().filter(|_| is_same).unwrap_or_default();
         stream.position.offsets = indexes.iter().map(|index| (*index, known(index))).collect();
         if !is_same {
@@ -175,12 +174,12 @@ impl EventStream {
             true => self.credentials.check(call).await?,
             false => contract::login::renew(&call.ctx, &call.catalog().access)?,
         };
-        let topic = find_topic(call, &self.topic.name, Action::Read)?;
-        if topic.id != self.topic.id {
+        let topic = find_topic(call, self.topic.name(), Action::Read)?;
+        if topic.id() != self.topic.id() {
             return Err(ReadError::NotFound.into());
         }
         if self.reads_all {
-            let new = all_indexes(&topic)?.split_off(self.position.offsets.len().min(topic.partitions.len()));
+            let new = all_indexes(&topic)?.split_off(self.position.offsets.len().min(topic.unreserved_count()));
             self.charge.resize(self.charge.bytes() + PARTITION_BYTES * new.len());
             self.position.offsets.extend(new.into_iter().map(|index| (index, Offset(0))));
         }
@@ -190,7 +189,7 @@ impl EventStream {
 
     async fn read(&mut self, call: &Call, index: u32) -> Result<(), Refusal> {
         self.last_index = index;
-        let at = *self.topic.partitions.get(index as usize).ok_or(ReadError::NotFound)?;
+        let at = self.topic.partition(index).ok_or(ReadError::NotFound)?;
         let follower = self.followers.entry(index).or_default();
         match follower.read(call, at, self.position.offsets[&index], call.answer_bytes_max(READ_BYTES_MAX)).await? {
             Fetched::Records(read) => self.deliver(call, index, read).await?,
@@ -235,7 +234,7 @@ impl EventStream {
     ) -> Result<bool, Refusal> {
         call.memory.spend(records.len());
         let grown_bytes = records.len().saturating_sub(header.bytes);
-        let _inflated = call.memory.try_charge(grown_bytes).map_err(|_| Refusal::no_memory())?;
+        let _inflated = call.memory.try_charge(grown_bytes)?;
         for record in Records::of(records, header) {
             let offset_of = |delta: i32| header.base_offset.plus(delta as u64);
             let is_inside = |delta: i32| (0..=header.last_offset_delta).contains(&delta);
@@ -304,32 +303,37 @@ fn subject_filter(query: &Query) -> Result<Option<String>, Refusal> {
     }
 }
 
-fn all_indexes(topic: &Topic) -> Result<Vec<u32>, Refusal> {
-    if topic.partitions.len() > PARTITIONS_MAX {
+fn all_indexes(topic: &TopicView) -> Result<Vec<u32>, Refusal> {
+    if topic.unreserved_count() > PARTITIONS_MAX {
         let why = format!("a stream reads at most {PARTITIONS_MAX} partitions: choose some with ?partitions=0,1,2");
         return Err(Kind::Malformed.because(why));
     }
-    Ok((0..topic.partitions.len() as u32).collect())
+    Ok((0..topic.unreserved_count() as u32).collect())
 }
 
-fn indexes(query: &Query, topic: &Topic) -> Result<Vec<u32>, Refusal> {
+fn indexes(query: &Query, topic: &TopicView) -> Result<Vec<u32>, Refusal> {
     let Some(list) = query.text("partitions") else { return all_indexes(topic) };
-    let index = |text: &str| text.parse::<u32>().ok().filter(|index| (*index as usize) < topic.partitions.len());
+    let index = |text: &str| text.parse::<u32>().ok().filter(|index| (*index as usize) < topic.unreserved_count());
     let why = || format!("partitions lists 1 to {PARTITIONS_MAX} of the topic's partitions, such as 0,1,2");
     list.splitn(PARTITIONS_MAX, ',').map(index).collect::<Option<_>>().ok_or_else(|| Kind::Malformed.because(why()))
 }
 
 /// A partition without a record from that time on starts at its end. Finding the ends first misses no new record.
-async fn locate(call: &Call, topic: &Topic, indexes: &[u32], from: LocateBy) -> Result<BTreeMap<u32, Offset>, Refusal> {
+async fn locate(
+    call: &Call,
+    topic: &TopicView,
+    indexes: &[u32],
+    from: LocateBy,
+) -> Result<BTreeMap<u32, Offset>, Refusal> {
     let mut offsets: BTreeMap<u32, Offset> = BTreeMap::new();
     for by in matches!(from, LocateBy::Timestamp(_)).then_some(LocateBy::End).into_iter().chain([from]) {
         let ask = |index: &u32| {
-            let at = topic.partitions[*index as usize];
+            let at = topic.partition(*index)?;
             let locate = Locate { partition: at.partition, by, isolation: Isolation::Committed, leader_epoch: None };
-            (*index, call.ask(at.shard, Command::Locate(locate)))
+            Some((*index, call.ask(at.shard, Command::Locate(locate))))
         };
-        let asks: Vec<_> = indexes.iter().map(ask).collect();
-        for (index, asked) in asks {
+        let asks: Option<Vec<_>> = indexes.iter().map(ask).collect();
+        for (index, asked) in asks.ok_or_else(Refusal::unexpected)? {
             let Reply::Located(located) = asked.await else { return Err(Refusal::unexpected()) };
             let known = offsets.entry(index).or_default();
             *known = located?.offset.unwrap_or(*known);

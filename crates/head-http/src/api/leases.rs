@@ -11,12 +11,12 @@ use crate::message::JSON_TYPE;
 use crate::record::{Delivery, json_line};
 use crate::sqs::queue::Queue;
 use crate::{Call, Request, Response, receipt};
+use contract::tasks::TopicView;
 use kernel::api::lease::{
     self, Acquire, Acquired, LeaseError, Leased, Receipt, ReceiptError, Resolution, Resolve, Source, Start,
 };
 use kernel::api::queue::QueueError;
 use kernel::auth::{Action, Resource};
-use kernel::catalog::Topic;
 use kernel::{Command, Ctx, Reply};
 use model::ShardId;
 use model::batch::Record;
@@ -53,7 +53,7 @@ pub(super) enum Verb {
 /// A [`LeasePath`] that exists.
 enum Found {
     Queue(Box<Queue>),
-    Topic(Arc<Topic>),
+    Topic(TopicView),
 }
 
 #[derive(serde::Deserialize)]
@@ -128,7 +128,7 @@ pub(super) async fn receive(call: &Call, place: &LeasePath, request: &Request) -
     let lease_ms = invisible_ms.unwrap_or(rules.lease_ms);
     let bytes_max = call.answer_bytes_max(BYTES_MAX);
     let acquire = Acquire { start, records_max, bytes_max, lease_ms, wait_ms, poll: call.unique_number(), ..rules };
-    let acquired = poll(call, topic.as_deref(), acquire).await?;
+    let acquired = poll(call, topic.as_ref(), acquire).await?;
     let renewed = contract::login::renew(&call.ctx, &call.catalog().access)?;
     place.check_rights(&renewed)?;
     let lines: Option<Vec<String>> = acquired.records.iter().map(|leased| to_json(leased, topic.is_some())).collect();
@@ -138,7 +138,7 @@ pub(super) async fn receive(call: &Call, place: &LeasePath, request: &Request) -
 }
 
 /// Without a topic, `acquire` names a queue.
-async fn poll(call: &Call, topic: Option<&Topic>, acquire: Acquire) -> Result<Acquired, Refusal> {
+async fn poll(call: &Call, topic: Option<&TopicView>, acquire: Acquire) -> Result<Acquired, Refusal> {
     let acquired = match topic {
         None => {
             let Reply::Acquired(acquired) = call.ask(call.home_shard(), Command::Acquire(Box::new(acquire))).await
@@ -149,11 +149,10 @@ async fn poll(call: &Call, topic: Option<&Topic>, acquire: Acquire) -> Result<Ac
         }
         Some(topic) => {
             // The poll has a list of the partitions here, and another one in the shards.
-            let sources_bytes = 4 * size_of::<Source>() * topic.partitions.len();
-            let _sources = call.memory.try_charge(sources_bytes).map_err(|_| Refusal::no_memory())?;
+            let places = topic.partitions(call.working_set(), 4 * size_of::<Source>())?;
             // A poll drains its first partition first, so each poll begins at another one.
-            let mut partitions: Vec<_> = topic.partitions.iter().map(|at| (at.shard, at.partition)).collect();
-            partitions.rotate_left(model::partitioner::place_of(&call.random(), topic.partitions.len()));
+            let mut partitions: Vec<_> = places.iter().map(|at| (at.shard, at.partition)).collect();
+            partitions.rotate_left(model::partitioner::place_of(&call.random(), places.len()));
             let first_shard = partitions.first().map_or(0, |(shard, _)| shard.0);
             partitions.sort_by_key(|(shard, _)| shard.0.wrapping_sub(first_shard));
             call.poll(acquire, partitions, std::future::pending()).await
@@ -198,7 +197,7 @@ pub(super) async fn resolve(
         Found::Topic(topic) => {
             // The working set follows the size of the request, and not the width of the topic.
             let named: BTreeSet<_> = receipts.iter().flatten().map(|receipt| receipt.partition).collect();
-            let places = topic.partitions.iter().filter(|at| named.contains(&at.partition));
+            let places = topic.partitions(call.working_set(), 0)?.iter().filter(|at| named.contains(&at.partition));
             places.map(|at| (at.partition, at.shard)).collect()
         }
     };

@@ -3,8 +3,8 @@
 
 use crate::Call;
 use crate::errors::{Kind, Refusal};
+use contract::tasks::TopicView;
 use kernel::auth::Action;
-use kernel::catalog::Topic;
 use model::percent;
 use std::sync::Arc;
 
@@ -18,10 +18,11 @@ pub(super) fn decoded(segment: &str) -> Result<Arc<str>, Refusal> {
 }
 
 /// Finds a topic that the caller may read or write as a whole.
-pub(super) fn find_topic(call: &Call, name: &str, action: Action) -> Result<Arc<Topic>, Refusal> {
+pub(super) fn find_topic(call: &Call, name: &str, action: Action) -> Result<TopicView, Refusal> {
     if !call.ctx.may_topic(name, action) {
         let right = if action == Action::Write { "write" } else { "read" };
         return Err(Refusal::lacks(right, format_args!("topic {name}")));
     }
-    call.catalog().by_name(&call.ctx, name).cloned().ok_or_else(|| Refusal::missing(format_args!("topic {name}")))
+    let found = call.catalog().by_name(&call.ctx, name).cloned();
+    found.map(TopicView::of).ok_or_else(|| Refusal::missing(format_args!("topic {name}")))
 }

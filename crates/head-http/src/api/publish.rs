@@ -12,11 +12,11 @@ use crate::{Call, ORIGIN, Request, Response, sqs};
 use bytes::Bytes;
 use contract::memory::REQUEST_WORK_BYTES;
 use contract::tasks::Task;
+use contract::tasks::TopicView;
 use kernel::api::command::Publish;
 use kernel::api::error::PublishError;
 use kernel::api::queue::{Atomic, Attributes, Promise, QueueError, Route, Routed};
 use kernel::auth::{Action, Sender};
-use kernel::catalog::Topic;
 use kernel::{Command, Reply, limits::overload};
 use model::partitioner::place_of;
 use serde_json::json;
@@ -90,7 +90,7 @@ pub(super) async fn publish(
     drop(messages);
     // The routing inputs of a batch of events can be many times larger than the request.
     let inputs = routes.iter().flat_map(|route| &route.attributes).map(|inputs| inputs.headers.len() * HEADER_BYTES);
-    let _inputs = call.memory.try_charge(inputs.sum()).map_err(|_| Refusal::no_memory())?;
+    let _inputs = call.memory.try_charge(inputs.sum())?;
     let task = if to == Destination::Queue { sqs::queue::sender(call, &name) } else { call.task.clone() };
     let routed = match submit(&task, routes).await? {
         Err(QueueError::NoTopic) if delay_ms.is_none() && GIVEN_EXCHANGES.contains(&&*name) => Vec::new(),
@@ -154,13 +154,16 @@ fn messages(request: Request, query: &Query) -> Result<Vec<Message>, Refusal> {
 }
 
 /// The partition of each message. The messages without a key stay together.
-fn partitions(call: &Call, topic: &Topic, messages: &[Message]) -> Vec<usize> {
+fn partitions(call: &Call, topic: &TopicView, messages: &[Message]) -> Vec<usize> {
     let random = call.random();
-    messages.iter().map(|message| place_of(message.key.as_deref().unwrap_or(&random), topic.partitions.len())).collect()
+    messages
+        .iter()
+        .map(|message| place_of(message.key.as_deref().unwrap_or(&random), topic.unreserved_count()))
+        .collect()
 }
 
-async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>) -> Result<Response, Refusal> {
-    let at = topic.partitions[index];
+async fn append(call: &Call, topic: &TopicView, index: usize, messages: Vec<Message>) -> Result<Response, Refusal> {
+    let at = topic.partition(index as u32).ok_or_else(Refusal::unexpected)?;
     let count = messages.len();
     let publish = Publish {
         partition: at.partition,
@@ -172,19 +175,19 @@ async fn append(call: &Call, topic: &Topic, index: usize, messages: Vec<Message>
         needs_sync: false,
         transaction: None,
     };
-    let Reply::Published(published) = call.ask(at.shard, overload::publish(publish, &topic.settings)).await else {
+    let Reply::Published(published) = call.ask(at.shard, overload::publish(publish, topic.settings())).await else {
         return Err(Refusal::unexpected());
     };
     Ok(Response::json(202, &json!({ "count": count, "partition": index, "offset": published?.base_offset.0 })))
 }
 
 /// Refuses a message now if the topic would drop the message later, when no publisher listens.
-fn check_storable(topic: &Topic, message: &Message, route: &Route) -> Result<(), PublishError> {
-    let bytes_max = topic.settings.batch_bytes_max;
+fn check_storable(topic: &TopicView, message: &Message, route: &Route) -> Result<(), PublishError> {
+    let bytes_max = topic.settings().batch_bytes_max;
     if route.batch.bytes().len() > bytes_max as usize {
         return Err(PublishError::TooLarge { bytes_max });
     }
-    if topic.settings.compaction.is_some() && message.key.is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
+    if topic.settings().compaction.is_some() && message.key.is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
 }
 
 async fn submit(task: &Task, routes: Vec<Route>) -> Result<Result<Vec<Routed>, QueueError>, Refusal> {

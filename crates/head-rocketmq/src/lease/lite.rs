@@ -13,12 +13,13 @@ use crate::message::Message;
 use crate::properties::LITE_TOPIC;
 use crate::tasks::Broker;
 use crate::topics::Topic;
+use contract::tasks::TopicView;
 use kernel::api::command::{AlterTopic, LocateBy, TopicSettings};
 use kernel::api::lease::{LedgerAction, Start};
 use kernel::auth::Action;
 use kernel::catalog::{self, Placement};
 use kernel::{Command, Reply};
-use model::Offset;
+use model::{Offset, TopicId};
 use std::sync::Arc;
 
 pub const NAME_BYTES_MAX: usize = 64;
@@ -103,20 +104,20 @@ impl Broker {
             Position::TimeMs(ms) => self.locate(&topic, 0, LocateBy::Timestamp(ms)).await?,
         };
         let reset = LedgerAction::Reset(Start::At(Offset(offset)));
-        self.manage(group, &topic, &topic.stored.partitions, reset).await.map(drop)
+        self.manage(group, &topic, &[topic.queue(0)?], reset).await.map(drop)
     }
 
     /// Deletes all lite topics of a parent that the caller may delete.
     pub(crate) async fn delete_lite_topics(&self, parent: &Topic) -> Result<(), Error> {
         while let Some(topic) = self.lite_topics_after(parent, "").pop() {
-            self.delete_lite(&topic).await?;
+            self.delete_lite(topic.id).await?;
         }
         Ok(())
     }
 
     async fn open_lite(&self, parent: &Topic, name: &str) -> Result<Topic, Error> {
         match self.lite_topic(parent, name) {
-            Ok(topic) if topic.stored.settings.batch_bytes_max != SEALED => Ok(topic),
+            Ok(topic) if topic.stored.settings().batch_bytes_max != SEALED => Ok(topic),
             // Boxing keeps the rare path out of the size of every send and receive.
             found => Box::pin(self.create_lite(parent, name, found.ok())).await,
         }
@@ -137,8 +138,8 @@ impl Broker {
             }
         }
         let settings = TopicSettings {
-            retention_ms: expiry_ms(parent).or(parent.stored.settings.retention_ms),
-            batch_bytes_max: parent.stored.settings.batch_bytes_max,
+            retention_ms: expiry_ms(parent).or(parent.stored.settings().retention_ms),
+            batch_bytes_max: parent.stored.settings().batch_bytes_max,
             stored: Arc::from([(CREATED_MS.into(), self.now().wall_ms.to_string().into())]),
             ..TopicSettings::default()
         };
@@ -163,7 +164,7 @@ impl Broker {
     async fn expire(&self, parent: &Topic, full_name: &str) -> Result<(), Error> {
         // Unchecked: the parent's attribute decides about expiry, not the caller.
         let topic = self.as_system().topic(full_name, Action::Describe)?;
-        let created = topic.stored.settings.stored.iter().find(|(name, _)| &**name == CREATED_MS);
+        let created = topic.stored.settings().stored.iter().find(|(name, _)| &**name == CREATED_MS);
         let age_ms = created.and_then(|(_, ms)| self.now().wall_ms.checked_sub(ms.parse().ok()?));
         if age_ms.zip(expiry_ms(parent)).is_some_and(|(age, expiry)| age > expiry) && self.is_drained(&topic).await? {
             self.retire(parent, &topic).await?;
@@ -173,23 +174,23 @@ impl Broker {
 
     /// Seals and deletes a lite topic, but lifts the seal if a message arrived first.
     async fn retire(&self, parent: &Topic, topic: &Topic) -> Result<(), Error> {
-        self.limit_batches(&topic.stored, topic.stored.settings.batch_bytes_max, SEALED).await?;
+        self.limit_batches(&topic.stored, topic.stored.settings().batch_bytes_max, SEALED).await?;
         if self.is_drained(topic).await? {
-            return self.delete_lite(&topic.stored).await;
+            return self.delete_lite(topic.stored.id()).await;
         }
-        self.limit_batches(&topic.stored, SEALED, parent.stored.settings.batch_bytes_max).await
+        self.limit_batches(&topic.stored, SEALED, parent.stored.settings().batch_bytes_max).await
     }
 
     async fn is_drained(&self, topic: &Topic) -> Result<bool, Error> {
         Ok(self.locate(topic, 0, LocateBy::Start).await? == self.locate(topic, 0, LocateBy::End).await?)
     }
 
-    async fn limit_batches(&self, topic: &catalog::Topic, old_bytes: u32, new_bytes: u32) -> Result<(), Error> {
+    async fn limit_batches(&self, topic: &TopicView, old_bytes: u32, new_bytes: u32) -> Result<(), Error> {
         let alter = AlterTopic {
-            topic: topic.id,
-            seen: TopicSettings { batch_bytes_max: old_bytes, ..topic.settings.clone() },
+            topic: topic.id(),
+            seen: TopicSettings { batch_bytes_max: old_bytes, ..topic.settings().clone() },
             seen_partition_count: 1,
-            settings: TopicSettings { batch_bytes_max: new_bytes, ..topic.settings.clone() },
+            settings: TopicSettings { batch_bytes_max: new_bytes, ..topic.settings().clone() },
             partition_count: 1,
             validate_only: false,
         };
@@ -200,9 +201,9 @@ impl Broker {
         }
     }
 
-    async fn delete_lite(&self, topic: &catalog::Topic) -> Result<(), Error> {
+    async fn delete_lite(&self, topic: TopicId) -> Result<(), Error> {
         // Unchecked: the lite topic has expired, or the caller may delete its parent.
-        match self.as_system().ask(self.home_shard(), Command::DeleteTopic { topic: topic.id }).await {
+        match self.as_system().ask(self.home_shard(), Command::DeleteTopic { topic }).await {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(Error::unexpected()),
         }

@@ -21,7 +21,6 @@ use crate::tasks::Broker;
 use crate::topics::{DEAD_LETTER_PREFIX, Topic};
 use crate::traffic::Delivery;
 use bytes::Bytes;
-use contract::memory::SMALL_BYTES_MAX;
 use kernel::api::lease::{
     Acquire, Acquired, DeadLetters, HeaderValue, LeaseError, LedgerAction, LedgerStats, Manage, Order, Receipt,
     ReceiptError, Resolution, Resolve, Resolved, Start,
@@ -85,7 +84,6 @@ impl Broker {
         let rules = rules(receive, &group, self.existing_dead_letters(receive.group, &topic));
         let mut rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
         let mut sources = self.sources(receive, &topic).await?;
-        let _sources = self.memory.try_charge(sources.len() * SOURCE_BYTES)?;
         let resent = self.resent_queue(receive.group, &topic).filter(|_| {
             let name = &resent_topic(receive.group, topic.name());
             receive.lite.is_none()
@@ -155,7 +153,7 @@ impl Broker {
         if receive.count_max > 0 {
             let bytes = records.iter().map(|leased| leased.record.len()).sum();
             let delivery = Delivery { count: records.len() as u64, bytes, pulled: None };
-            self.tally.count_delivery(self.now(), &self.ctx, (receive.group, topic.stored.id), delivery);
+            self.tally.count_delivery(self.now(), &self.ctx, (receive.group, topic.stored.id()), delivery);
         }
     }
 
@@ -163,7 +161,11 @@ impl Broker {
     pub async fn subscribe(&self, group: &str, topic: &str) -> Result<(), Error> {
         let topic = &self.leased_topic(group, topic)?;
         self.adopt_offsets(group, topic).await?;
-        self.manage(group, topic, &topic.stored.partitions, LedgerAction::Open(USUAL_START)).await.map(drop)
+        let _opening = self.working_set().scope();
+        // The stats of each queue exist in a reply and in the result.
+        let queues = topic.stored.partitions(self.working_set(), 2 * size_of::<LedgerStats>())?;
+        self.working_set().reserve(runs(queues).count(), OPENING_BYTES)?;
+        self.manage(group, topic, queues, LedgerAction::Open(USUAL_START)).await.map(drop)
     }
 
     /// Finds a topic that the caller may read in this group.
@@ -211,7 +213,7 @@ impl Broker {
     /// `None` if the receipt belongs to another topic.
     pub fn shard_of(&self, group: &str, topic: &Topic, receipt: &Receipt) -> Option<ShardId> {
         let holds = |at: &Placement| at.partition == receipt.partition;
-        let own = topic.stored.partitions.iter().copied().find(holds);
+        let own = topic.stored.find_map(|at| holds(at).then_some(*at));
         own.or_else(|| self.resent_queue(group, topic).filter(holds)).map(|at| at.shard)
     }
 
@@ -264,11 +266,7 @@ impl Broker {
     ) -> Result<Vec<LedgerStats>, Error> {
         let reader = self.acting_as(topic.ctx.clone());
         let submit = |run: &[Placement]| reader.ask(run[0].shard, manage(group, run, action));
-        let runs = || queues.chunk_by(|left, right| left.shard == right.shard);
-        // The stats of each queue exist in a reply and in the result. A small topic passes even when memory is full.
-        let bytes = runs().count() * OPENING_BYTES + queues.len() * 2 * size_of::<LedgerStats>();
-        let _working_set = self.memory.try_charge(bytes.saturating_sub(SMALL_BYTES_MAX))?;
-        let asks: Vec<_> = runs().map(submit).collect();
+        let asks: Vec<_> = runs(queues).map(submit).collect();
         let mut stats = Vec::new();
         for asked in asks {
             let Reply::Ledgers(ledgers) = asked.await else { return Err(Error::unexpected()) };
@@ -279,13 +277,17 @@ impl Broker {
 
     /// Lets a group that has pulled before continue at its committed offsets. Returns the group's settings.
     async fn adopt_offsets(&self, group: &str, topic: &Topic) -> Result<GroupSettings, Error> {
-        let offsets = Verb::Offsets { group: Some(group.to_owned()), topic_id: Some(topic.stored.id.0) };
+        let offsets = Verb::Offsets { group: Some(group.to_owned()), topic_id: Some(topic.stored.id().0) };
         let offsets = self.coordinate::<Vec<Committed>>(offsets);
         let settings = self.consuming_group(group, topic).await?;
         let reader = self.acting_as(topic.ctx.clone());
         let mut asks = Vec::new();
         let offsets = offsets.await?;
-        let _asks = self.memory.try_charge(offsets.len() * OPENING_BYTES)?;
+        if offsets.is_empty() {
+            return Ok(settings);
+        }
+        let _opening = self.working_set().scope();
+        self.working_set().reserve(offsets.len(), OPENING_BYTES)?;
         for Committed { queue, offset, .. } in offsets {
             let at = topic.queue(queue)?;
             asks.push(reader.ask(at.shard, manage(group, &[at], LedgerAction::Open(Start::At(Offset(offset))))));
@@ -300,9 +302,15 @@ impl Broker {
     /// Lists the partitions in the order in which the poll drains them.
     async fn sources(&self, receive: &Receive<'_>, topic: &Topic) -> Result<Vec<Placement>, Error> {
         let mut sources = match (receive.lite, receive.queue) {
-            (Some(names), _) => self.lite_queues(topic, names).await?,
+            (Some(names), _) => {
+                self.working_set().reserve(names.len(), SOURCE_BYTES)?;
+                self.lite_queues(topic, names).await?
+            }
             (None, Some(queue)) => vec![topic.queue(queue)?],
-            (None, None) => topic.stored.partitions[..topic.shape.read_queues as usize].to_vec(),
+            (None, None) => {
+                let count = topic.shape.unreserved_read_count() as usize;
+                topic.stored.partitions(self.working_set(), SOURCE_BYTES)?[..count].to_vec()
+            }
         };
         if topic.message_type() == "PRIORITY" {
             sources.reverse();
@@ -316,6 +324,11 @@ impl Broker {
         }
         Ok(sources)
     }
+}
+
+/// Neighbouring queues of one shard share a command.
+fn runs(queues: &[Placement]) -> impl Iterator<Item = &[Placement]> {
+    queues.chunk_by(|left, right| left.shard == right.shard)
 }
 
 fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {

@@ -133,8 +133,7 @@ impl<'a> Routes<'a> {
 
     /// The pool of the nodes that serve the topic.
     fn pool_of(self, topic: Option<&Topic>) -> Option<&'a str> {
-        let mut partitions = topic.into_iter().flat_map(|topic| topic.stored.partitions.iter());
-        let owner = partitions.find_map(|at| self.table.owner(at.shard));
+        let owner = topic.and_then(|topic| topic.stored.find_map(|at| self.table.owner(at.shard)));
         owner.or(self.first.map(|first| first.node))?.pool.as_deref()
     }
 }

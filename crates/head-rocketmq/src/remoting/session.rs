@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 /// Reading pauses at this size of unanswered requests, long polls excepted.
 const UNANSWERED_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Reading pauses at this many open requests of [`Pace::Read`] and [`Pace::Heavy`].
+/// Reading pauses at this many open requests of [`Pace::Heavy`].
 const HEAVY_MAX: usize = 8;
 /// The memory of a task, without its request.
 const TASK_BYTES: usize = 3 * 1024;
@@ -202,7 +202,7 @@ impl Session {
             return self.respond(now, open, Err(refusal));
         }
         let task = self.tasks.spawn(ctx, |broker| {
-            let running = start(if open.pace == Pace::Heavy { broker.with_working_set() } else { broker });
+            let running = start(broker);
             async { Done::Responded(running.await) }
         });
         self.open.insert(task, open);

@@ -34,6 +34,11 @@ impl Template {
         Template { wire, text: text.to_owned() }
     }
 
+    /// The text of a sample's smallest form, which has no repetitions.
+    pub fn smallest_text(mut text: &str) -> String {
+        expand(&mut text, Size::Smallest)
+    }
+
     /// Whether the request depends on its number.
     pub fn is_numbered(&self) -> bool {
         self.text.contains("$n")

@@ -65,7 +65,7 @@ async fn count(broker: Broker, series_max: usize) -> Result<Census, Error> {
         by_topic.entry(topic).or_default().insert(group, queues);
     }
     let mut chosen = broker.topics();
-    chosen.retain(|topic| topic.stored.settings.is_indexed || by_topic.contains_key(topic.name()));
+    chosen.retain(|topic| topic.stored.settings().is_indexed || by_topic.contains_key(topic.name()));
     // At the limit, the applications' own topics come first.
     chosen.sort_by_key(|topic| topic.name().starts_with('%'));
     chosen.truncate(series_max);

@@ -210,7 +210,7 @@ async fn commits(broker: Broker, id: String) -> Outcome<Commits> {
     let mut commits = Commits::new();
     for ((_, name), queues) in broker.positions(Some(&id), None).await? {
         if name.strip_prefix(DEAD_LETTER_PREFIX) != Some(id.as_str()) {
-            let topic = broker.topic(&name, Action::Describe)?.stored.id;
+            let topic = broker.topic(&name, Action::Describe)?.stored.id();
             for (partition, at) in queues {
                 commits.push(Committed { topic, partition, offset: at.consumed, finished_count: at.finished_count });
             }

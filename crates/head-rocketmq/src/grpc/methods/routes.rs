@@ -11,7 +11,7 @@ use crate::grpc::messages::{
     QueryRouteRequest, QueryRouteResponse, Resource, Status,
 };
 use crate::grpc::status::Code;
-use crate::topics::{PERM_READ, PERM_WRITE, Shape, Topic};
+use crate::topics::{PERM_READ, PERM_WRITE, Queues, Shape, Topic};
 use kernel::auth::Action;
 use prost::Message;
 
@@ -32,8 +32,7 @@ impl Caller {
     pub(super) fn query_route(&self, request: QueryRouteRequest) -> Outcome {
         let topic = self.topic(&request.topic, Action::Describe)?;
         self.repeat_refusal()?;
-        let count = topic.shape.read_queues.max(topic.shape.write_queues) as i32;
-        let _rows = self.broker.memory.try_charge(count as usize * QUEUE_BYTES)?;
+        let count = self.broker.queue_ids(&topic, Queues::Visible, QUEUE_BYTES)?.end as i32;
         let message_queues = self.queues(&topic, request.topic, request.endpoints, 0..count)?;
         Ok(Response::of(&QueryRouteResponse { status: Status::ok(), message_queues }))
     }
@@ -44,8 +43,10 @@ impl Caller {
         let is_fifo = self.broker.group(&request.group.name).await?.consume_message_orderly;
         // A FIFO consumer processes the messages of one answer in turn, so an assignment for each queue adds threads.
         let is_split = is_fifo && topic.message_type() != "LITE";
-        let ids = if is_split { 0..topic.shape.read_queues as i32 } else { ALL_QUEUES..0 };
-        let _rows = self.broker.memory.try_charge(ids.len() * QUEUE_BYTES)?;
+        let ids = match is_split {
+            true => 0..self.broker.queue_ids(&topic, Queues::Readable, QUEUE_BYTES)?.end as i32,
+            false => ALL_QUEUES..0,
+        };
         let queues = self.queues(&topic, request.topic, request.endpoints, ids)?;
         let assignments = queues.into_iter().map(|message_queue| Assignment { message_queue }).collect();
         Ok(Response::of(&QueryAssignmentResponse { status: Status::ok(), assignments }))
@@ -77,7 +78,7 @@ impl Caller {
 
 fn permission(shape: Shape, id: i32) -> Permission {
     let allows = |bit: u32, count: u32| shape.perm & bit != 0 && id < count as i32;
-    match (allows(PERM_READ, shape.read_queues), allows(PERM_WRITE, shape.write_queues)) {
+    match (allows(PERM_READ, shape.unreserved_read_count()), allows(PERM_WRITE, shape.unreserved_write_count())) {
         (false, false) => Permission::None,
         (true, false) => Permission::Read,
         (false, true) => Permission::Write,

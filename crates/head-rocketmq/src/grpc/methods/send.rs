@@ -120,7 +120,7 @@ impl Caller {
 
 /// A message group lands in the same partition as a Kafka record with that key. `lot` spreads the other messages.
 fn queue_for(topic: &Topic, system: &SystemProperties, lot: &[u8]) -> u32 {
-    let count = topic.shape.write_queues;
+    let count = topic.shape.unreserved_write_count();
     match ([system.message_group(), system.lite_topic()].into_iter().find(|key| !key.is_empty()), system.priority) {
         (None, Some(priority)) => priority.unsigned_abs().min(count - 1),
         (key, _) => place_of(key.map_or(lot, str::as_bytes), count as usize) as u32,

@@ -10,7 +10,7 @@ use crate::ids;
 use crate::read::Stored;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::Frame;
-use crate::topics::RETRY_PREFIX;
+use crate::topics::{Queues, RETRY_PREFIX};
 use kernel::auth::Action;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ pub(super) async fn unlock(call: Call) -> Response {
 pub(super) async fn assignment(call: Call) -> Response {
     let AssignmentBody { topic, consumer_group: group, client_id, strategy_name, message_model } = call.body()?;
     let topic = call.broker.topic(&topic, Action::Describe)?;
-    let count = topic.shape.read_queues as usize;
+    let count = call.broker.queue_ids(&topic, Queues::Readable, topic.row_bytes())?.len();
     let terms = call.broker.topic_terms(&group, &topic).await?;
     let (mode, queues) = if message_model == "BROADCASTING" {
         ("PULL", (0..count as i64).collect())

@@ -43,9 +43,7 @@ pub(super) struct Verb {
 pub(super) enum Pace {
     /// The request takes memory in proportion to its own size.
     Light,
-    /// The request reads messages, so only a few such requests run at a time. It keeps nothing for each queue.
-    Read,
-    /// Like `Read`, for a request that builds a list. The request pays for each queue of the topics that it looks up.
+    /// The request reads messages or builds a list, so only a few such requests run at a time.
     Heavy,
     /// The request waits for other clients. Beyond the bound, the response has this code.
     Poll(i32),
@@ -59,7 +57,7 @@ macro_rules! verbs {
         }
 
         pub(super) fn find(code: i32) -> Option<Verb> {
-            use Pace::{Heavy, Light, Poll, Read};
+            use Pace::{Heavy, Light, Poll};
             Some(match code {
                 $($code => Verb { name: stringify!($name), pace: $pace, start: |call| Box::pin($handler(call)) },)+
                 _ => return None,
@@ -70,7 +68,7 @@ macro_rules! verbs {
 
 verbs! {
     11 PULL_MESSAGE: Poll(code::FLOW_CONTROL), pull::pull;
-    12 QUERY_MESSAGE: Read, query::by_key;
+    12 QUERY_MESSAGE: Heavy, query::by_key;
     14 QUERY_CONSUMER_OFFSET: Light, offsets::committed;
     15 UPDATE_CONSUMER_OFFSET: Light, offsets::commit;
     17 UPDATE_AND_CREATE_TOPIC: Light, topics::put;
@@ -79,14 +77,14 @@ verbs! {
     25 UPDATE_BROKER_CONFIG: Light, broker::update_config;
     26 GET_BROKER_CONFIG: Light, broker::config;
     28 GET_BROKER_RUNTIME_INFO: Heavy, runtime::info;
-    29 SEARCH_OFFSET_BY_TIMESTAMP: Read, offsets::by_time;
+    29 SEARCH_OFFSET_BY_TIMESTAMP: Heavy, offsets::by_time;
     30 GET_MAX_OFFSET: Light, offsets::max;
     31 GET_MIN_OFFSET: Light, offsets::min;
     32 GET_EARLIEST_MSG_STORETIME: Light, offsets::earliest_store_time;
-    33 VIEW_MESSAGE_BY_ID: Read, query::by_offset;
+    33 VIEW_MESSAGE_BY_ID: Heavy, query::by_offset;
     34 HEART_BEAT: Light, heartbeat::heartbeat;
     35 UNREGISTER_CLIENT: Light, heartbeat::unregister;
-    36 CONSUMER_SEND_MSG_BACK: Read, send::send_back;
+    36 CONSUMER_SEND_MSG_BACK: Heavy, send::send_back;
     37 END_TRANSACTION: Light, send::end_transaction;
     38 GET_CONSUMER_LIST_BY_GROUP: Heavy, consumers::members;
     41 LOCK_BATCH_MQ: Light, consumers::lock;
@@ -120,7 +118,7 @@ verbs! {
     305 GET_SYSTEM_TOPIC_LIST_FROM_BROKER: Light, topics::system_names;
     306 CLEAN_EXPIRED_CONSUMEQUEUE: Light, absent::nothing_to_remove;
     307 GET_CONSUMER_RUNNING_INFO: Heavy, consumers::running_info;
-    309 CONSUME_MESSAGE_DIRECTLY: Read, consumers::consume_directly;
+    309 CONSUME_MESSAGE_DIRECTLY: Heavy, consumers::consume_directly;
     311 GET_UNIT_TOPIC_LIST: Light, absent::unit_topics;
     312 GET_HAS_UNIT_SUB_TOPIC_LIST: Light, absent::unit_topics;
     313 GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST: Light, absent::unit_topics;
@@ -130,8 +128,8 @@ verbs! {
     317 GET_BROKER_CONSUME_STATS: Heavy, statistics::all_groups;
     318 UPDATE_NAMESRV_CONFIG: Light, broker::update_config;
     319 GET_NAMESRV_CONFIG: Light, broker::config;
-    321 QUERY_CONSUME_QUEUE: Read, query::queue_entries;
-    323 RESUME_CHECK_HALF_MESSAGE: Read, send::resume_check;
+    321 QUERY_CONSUME_QUEUE: Heavy, query::queue_entries;
+    323 RESUME_CHECK_HALF_MESSAGE: Heavy, send::resume_check;
     327 ADD_WRITE_PERM_OF_BROKER: Heavy, topics::add_write_perm;
     328 GET_ALL_PRODUCER_INFO: Heavy, heartbeat::all_producers;
     329 DELETE_EXPIRED_COMMITLOG: Light, absent::nothing_to_remove;
@@ -160,7 +158,7 @@ verbs! {
     3010 AUTH_LIST_ACL: Heavy, acl::acls;
     200_050 POP_MESSAGE: Poll(code::POLLING_FULL), pop::pop;
     200_051 ACK_MESSAGE: Light, pop::ack;
-    200_052 PEEK_MESSAGE: Read, pop::peek;
+    200_052 PEEK_MESSAGE: Heavy, pop::peek;
     200_053 CHANGE_MESSAGE_INVISIBLETIME: Light, pop::change_invisible_time;
     200_054 NOTIFICATION: Poll(code::POLLING_FULL), pop::notification;
     200_074 GET_BROKER_LITE_INFO: Heavy, lite::broker;
@@ -169,5 +167,5 @@ verbs! {
     200_077 GET_LITE_CLIENT_INFO: Heavy, lite::client;
     200_078 GET_LITE_GROUP_INFO: Heavy, lite::group;
     200_079 TRIGGER_LITE_DISPATCH: Light, lite::dispatch;
-    200_151 BATCH_ACK_MESSAGE: Read, pop::batch_ack;
+    200_151 BATCH_ACK_MESSAGE: Heavy, pop::batch_ack;
 }

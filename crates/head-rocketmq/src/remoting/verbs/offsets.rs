@@ -6,7 +6,7 @@ use super::json::{self, message_queue, respond};
 use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::{Frame, code};
-use crate::topics::Topic;
+use crate::topics::{Queues, Topic};
 use kernel::api::command::{Describe, LocateBy};
 use kernel::auth::Action;
 use kernel::{Command, Reply};
@@ -92,7 +92,11 @@ pub(super) async fn reset(call: Call) -> Response {
     let by = call.natural("timestamp")?.map_or(LocateBy::End, |time_ms| LocateBy::Timestamp(time_ms as i64));
     let only = call.natural("queueId")?.map(|queue| u32::try_from(queue).unwrap_or(u32::MAX));
     let mut offsets = Vec::new();
-    for queue in only.map_or(0..=topic.shape.read_queues - 1, |queue| queue..=queue) {
+    let queues = match only {
+        Some(queue) => queue..=queue,
+        None => 0..=broker.queue_ids(&topic, Queues::Readable, topic.row_bytes())?.end - 1,
+    };
+    for queue in queues {
         let offset = match call.natural("offset")?.filter(|_| only.is_some()) {
             Some(offset) => within_queue(&call, &topic, queue, offset).await?,
             None => broker.locate(&topic, queue, by).await?,

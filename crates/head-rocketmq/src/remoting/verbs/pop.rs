@@ -17,6 +17,7 @@ use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::stored::{self, StoredPosition};
 use crate::remoting::wire::{Frame, code};
 use crate::settings::Settings;
+use crate::topics::Queues;
 use crate::{ids, properties};
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -90,7 +91,9 @@ pub(super) async fn peek(call: Call) -> Response {
     let filter = &Filter::default();
     let topic = &broker.leased_topic(group, call.text("topic")?)?;
     let count_max = call.number::<u32>("maxMsgNums")?.clamp(1, COUNT_MAX);
-    for queue in queue_id(&call)?.map_or(0..=topic.shape.read_queues - 1, |queue| queue..=queue) {
+    // The loop keeps nothing of an empty queue, and ends at the first message.
+    let readable = broker.queue_ids(topic, Queues::Readable, 0)?;
+    for queue in queue_id(&call)?.map_or(0..=readable.end - 1, |queue| queue..=queue) {
         let start = broker.locate(topic, queue, LocateBy::Start).await?;
         let offset = broker.resume_offset(group, topic, queue).await?.unwrap_or(0).max(start);
         let pull = Pull { topic, queue, offset, count_max, bytes_max: 256 * 1024, filter, until_us: 0 };

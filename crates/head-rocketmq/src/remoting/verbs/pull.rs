@@ -53,7 +53,7 @@ pub(super) async fn pull(call: Call) -> Response {
     }
     let filter = filter(&call, &key, version)?;
     if let Some(offset) = call.natural("commitOffset")?.filter(|_| flags & COMMITS != 0) {
-        commit(&call, &key, Committed { group: group.to_owned(), topic_id: topic.stored.id.0, queue, offset });
+        commit(&call, &key, Committed { group: group.to_owned(), topic_id: topic.stored.id().0, queue, offset });
     }
     let wait_ms = call.natural("suspendTimeoutMillis")?.filter(|_| flags & SUSPENDS != 0).unwrap_or(0);
     let until_us = call.broker.now().mono_us_after_ms(wait_ms.min(POLL_MS_MAX));
@@ -96,7 +96,7 @@ async fn serve(call: &Call, key: &ReaderKey, pull: Pull<'_>) -> Response {
         }
         let delivery =
             Delivery { count: pulled.count.into(), bytes: pulled.bytes, pulled: Some((pull.queue, pulled.next)) };
-        broker.tally.count_delivery(broker.now(), &broker.ctx, (&key.1, pull.topic.stored.id), delivery);
+        broker.tally.count_delivery(broker.now(), &broker.ctx, (&key.1, pull.topic.stored.id()), delivery);
         return Ok(response(pull.offset, pulled).with_body(body));
     }
 }

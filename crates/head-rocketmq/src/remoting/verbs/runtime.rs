@@ -160,12 +160,12 @@ impl Table {
 async fn oldest_ms(call: &Call) -> Option<i64> {
     let broker = &call.broker;
     let mut topics = call.broker.topics();
-    topics.sort_by_key(|topic| topic.stored.partitions.first().map(|at| at.partition));
+    topics.sort_by_key(|topic| topic.stored.partition(0).map(|at| at.partition));
     topics.truncate(OLDEST_QUEUES_MAX);
     topics.shrink_to_fit();
     let mut asks = Vec::new();
     for queue in 0..OLDEST_QUEUES_MAX {
-        let places = topics.iter().filter_map(|topic| Some((topic, topic.stored.partitions.get(queue)?)));
+        let places = topics.iter().filter_map(|topic| Some((topic, topic.stored.partition(queue as u32)?)));
         for (topic, at) in places.take(OLDEST_QUEUES_MAX - asks.len()) {
             let partition = at.partition;
             let by = LocateBy::Timestamp(0);

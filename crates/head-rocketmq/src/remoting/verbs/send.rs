@@ -169,7 +169,7 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     topic.is_answered = !send.from.is_one_way;
     // A producer with the template's route, or with an old route, may name a queue that the topic lacks.
     let [low, high, ..] = broker.random();
-    let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.write_queues;
+    let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.unreserved_write_count();
     if send.is_plain {
         let partition = topic.queue(queue)?.partition;
         let first = broker.append(&topic, queue, &send.messages).await?;

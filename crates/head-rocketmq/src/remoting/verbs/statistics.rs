@@ -12,7 +12,7 @@ use crate::meter::{Period, Rates};
 use crate::progress::Position;
 use crate::read::message_count;
 use crate::remoting::refusal::Response;
-use crate::topics::Topic;
+use crate::topics::{Queues, Topic};
 use crate::traffic::{Event, Reading, Traffic};
 use kernel::api::command::LocateBy;
 use kernel::auth::Action;
@@ -34,7 +34,7 @@ struct ConsumeStats {
 pub(super) async fn topic(call: Call) -> Response {
     let topic = call.topic(Action::Describe)?;
     let mut rows = Vec::new();
-    for queue in 0..topic.shape.read_queues.max(topic.shape.write_queues) {
+    for queue in call.broker.queue_ids(&topic, Queues::Visible, topic.row_bytes())? {
         let min = call.broker.locate(&topic, queue, LocateBy::Start).await?;
         let max = call.broker.locate(&topic, queue, LocateBy::End).await?;
         let last_ms = time_before(&call, &topic, queue, max).await?;
@@ -89,8 +89,9 @@ pub(super) async fn time_spans(call: Call) -> Response {
     let broker = &call.broker;
     let topic = call.topic(Action::Describe)?;
     let mut spans = Vec::new();
-    let queue_count = if call.is_deputy(&topic) { 0 } else { topic.shape.read_queues };
-    for queue in 0..queue_count {
+    let queues =
+        if call.is_deputy(&topic) { 0..0 } else { broker.queue_ids(&topic, Queues::Readable, topic.row_bytes())? };
+    for queue in queues {
         let min = broker.locate(&topic, queue, LocateBy::Start).await?;
         let max = broker.locate(&topic, queue, LocateBy::End).await?;
         let consumed = broker.resume_offset(call.text("group")?, &topic, queue).await?.unwrap_or(min);
@@ -145,7 +146,7 @@ async fn reading_of_key(call: &Call, key: &str) -> Result<Reading<Rates>, Error>
 }
 
 async fn reading(call: &Call, group: &str, topic: &Topic) -> Result<Reading<Rates>, Error> {
-    call.broker.coordinate(Verb::Reading { group: group.to_owned(), topic_id: topic.stored.id.0 }).await
+    call.broker.coordinate(Verb::Reading { group: group.to_owned(), topic_id: topic.stored.id().0 }).await
 }
 
 /// The messages of the last minute, hour and day.
@@ -190,7 +191,7 @@ async fn consume_stats(call: &Call, group: &str, mut topics: BTreeSet<String>) -
         let queues = positions.remove(&(group.to_owned(), name)).unwrap_or_default();
         let Reading { delivered, pulled, .. } = reading(call, group, &topic).await?;
         stats.per_second += delivered.minute.per_second;
-        for queue in 0..topic.shape.read_queues {
+        for queue in call.broker.queue_ids(&topic, Queues::Readable, topic.row_bytes())? {
             let at = queues.get(&queue).copied().unwrap_or_default();
             stats.add(call, &topic, queue, at, pulled.get(&queue).copied()).await?;
         }

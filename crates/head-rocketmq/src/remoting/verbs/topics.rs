@@ -84,12 +84,9 @@ pub(super) async fn all_configs(call: Call) -> Response {
 }
 
 pub(super) async fn put(call: Call) -> Response {
-    let shape = Shape {
-        read_queues: call.number("readQueueNums")?,
-        write_queues: call.number("writeQueueNums")?,
-        perm: call.number("perm")?,
-        is_ordered: call.is_true("order"),
-    };
+    let read_queues = call.number("readQueueNums")?;
+    let write_queues = call.number("writeQueueNums")?;
+    let shape = Shape::new(read_queues, write_queues, call.number("perm")?, call.is_true("order"));
     call.broker.put_topic(call.text("topic")?, shape, call.get("attributes").unwrap_or_default()).await?;
     Ok(Frame::success())
 }
@@ -98,7 +95,7 @@ pub(super) async fn put_list(call: Call) -> Response {
     for config in call.body::<ListBody>()?.topic_config_list {
         let TopicConfig { read_queue_nums: read_queues, write_queue_nums: write_queues, perm, order, .. } = config;
         let attributes: Vec<String> = config.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let shape = Shape { read_queues, write_queues, perm, is_ordered: order };
+        let shape = Shape::new(read_queues, write_queues, perm, order);
         call.broker.put_topic(&config.topic_name, shape, &attributes.join(",")).await?;
     }
     Ok(Frame::success())
@@ -172,8 +169,8 @@ fn show_route(brokers: &[(Value, u32)], shape: Shape) -> Frame {
     let queues = brokers.iter().map(|(broker, perm)| {
         json!({
             "brokerName": broker["brokerName"],
-            "readQueueNums": shape.read_queues,
-            "writeQueueNums": shape.write_queues,
+            "readQueueNums": shape.unreserved_read_count(),
+            "writeQueueNums": shape.unreserved_write_count(),
             "perm": perm,
             "topicSysFlag": 0,
         })
@@ -188,9 +185,9 @@ fn show(topic: &Topic) -> Value {
     json!({
         "topicName": topic.name(),
         // Apache has no such field. An import recognizes its own topics by the id.
-        "topicId": topic.stored.id.0,
-        "readQueueNums": topic.shape.read_queues,
-        "writeQueueNums": topic.shape.write_queues,
+        "topicId": topic.stored.id().0,
+        "readQueueNums": topic.shape.unreserved_read_count(),
+        "writeQueueNums": topic.shape.unreserved_write_count(),
         "perm": topic.shape.perm,
         "order": topic.shape.is_ordered,
         "topicFilterType": "SINGLE_TAG",

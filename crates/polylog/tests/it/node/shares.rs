@@ -6,6 +6,7 @@ use super::samples::{samples_of, start};
 use crate::support::process::{LONG, Node, until};
 use rig::samples::{Client, Listeners, OWNER, Objects, Size, Template, Wire};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -66,41 +67,86 @@ fn unfinished_requests_to_any_router_keep_nobody_else_out() {
     }
 }
 
+/// The sample itself, and one form for each of its names with the wide topic in that name's place. No list says which
+/// names are topics, so a new sample is covered.
+fn with_wide_topic(text: &str) -> BTreeSet<String> {
+    let text = Template::smallest_text(text);
+    let replaced = text.match_indices("own-").map(|(at, _)| {
+        let rest = text[at..].trim_start_matches(|letter: char| letter.is_alphanumeric() || "-$".contains(letter));
+        format!("{}own-wide{rest}", &text[..at])
+    });
+    replaced.chain([text.clone()]).collect()
+}
+
 /// A row for each queue would exceed the memory for sessions, so no answer may have such rows.
 #[test]
 fn a_small_request_about_a_wide_topic_pays_for_its_working_set() {
-    const QUEUE_COUNT: usize = 12_000;
+    const QUEUE_COUNT: usize = 13_000;
     let (_dir, node, listeners) = start(&[("POLYLOG_MEMORY_SESSION_BYTES_MAX", "1MiB")]);
     listeners.add_user(OWNER).unwrap();
     let rule = r#"{"user": "own", "effect": "allow", "action": "describe", "resource": "namespace"}"#;
     rig::http::call(Some(node.http), "POST /v1/rules", rule).unwrap();
-    let call = |wire, text: &str| {
-        let until = Instant::now() + LONG;
-        let mut client = Client::log_in(&listeners, wire, Ipv4Addr::LOCALHOST, OWNER, until).unwrap();
-        client.call(&Template::new(wire, text).request(Some(OWNER), Size::Smallest, 0), until)
+    let send = |wire, text: &str| {
+        let mut client = Client::log_in(&listeners, wire, Ipv4Addr::LOCALHOST, OWNER, Instant::now() + LONG).unwrap();
+        client.push(&Objects::default().template(wire, text).request(Some(OWNER), Size::Smallest, 0));
+        client.write(usize::MAX).unwrap();
+        client
     };
+    let call = |wire, text: &str| send(wire, text).answer(Instant::now() + LONG);
     let create = format!("17 topic=own-wide readQueueNums={QUEUE_COUNT} writeQueueNums={QUEUE_COUNT} perm=6");
     for text in [&create, r#"200 {"groupName":"own-progress"}"#, "15 topic=own-wide consumerGroup=own-progress"] {
         call(Wire::Remoting, text).unwrap().served().unwrap();
     }
-    let mut unpaid = Vec::new();
-    for sample in [Wire::Remoting, Wire::Grpc, Wire::Kafka].into_iter().flat_map(samples_of) {
-        let name = sample.name.to_lowercase();
-        let is_wide = name.ends_with(":all") || ["own-wide", "own-progress"].iter().any(|it| sample.text.contains(it));
-        if is_wide && !name.ends_with(":waiting") && !name.contains("delete") {
-            // Kafka refuses by closing the connection. An assignment lists its partitions in four bytes each.
-            if call(sample.wire, sample.text).is_ok_and(|answer| answer.bytes.len() > 8 * QUEUE_COUNT) {
-                unpaid.push(sample.name);
-            }
-        }
-    }
-    assert_eq!(unpaid, [""; 0]);
     let refusal = call(Wire::Remoting, "208 topic=own-wide consumerGroup=own-progress").unwrap();
     assert!(refusal.to_string().contains("the broker is at a limit"), "{refusal}");
     // A consumer's settings open a ledger for each queue, although their answer is small.
     call(Wire::Grpc, "Telemetry open 2( 1:3 6( 1( 2=own-new ) 2( 1( 2=own-wide ) 2( 1:1 2=* ) ) ) )").unwrap();
     node.logged(&[("object", "Telemetry"), ("message", "refused with the code 42900")]);
-    call(Wire::Remoting, "29 topic=own-wide timestamp=1").unwrap().served().unwrap();
+    // A poll of all queues has a small answer too.
+    for (wire, text, words) in [
+        (Wire::Remoting, "200050 topic=own-wide consumerGroup=own-pop queueId=-1 invisibleTime=60000", "at a limit"),
+        (Wire::Web, "POST /topics/own-wide/groups/own-web/receive", "memory is full"),
+    ] {
+        let refusal = call(wire, text).unwrap();
+        assert!(String::from_utf8_lossy(&refusal.bytes).contains(words), "{text}: {refusal}");
+    }
+    // A request about one queue pays nothing for the other queues.
+    for (wire, text) in [
+        (Wire::Remoting, "29 topic=own-wide timestamp=1"),
+        (Wire::Remoting, "10 topic=own-wide body=x"),
+        (Wire::Remoting, "11 topic=own-wide consumerGroup=own-progress subscription=*"),
+        (Wire::Grpc, "SendMessage 1( 1( 2=own-wide ) 3( 3=id 5:1 6:1 ) 4=x )"),
+        (Wire::Web, "POST /topics/own-wide x"),
+        (Wire::Web, "POST /topics/own-wide/groups/own-web/ack?receipt=x"),
+    ] {
+        call(wire, text).unwrap().served().expect(text);
+    }
+
+    let mut samples =
+        Vec::from_iter([Wire::Remoting, Wire::Grpc, Wire::Web, Wire::Kafka].into_iter().flat_map(samples_of));
+    samples.sort_by_key(|sample| sample.name.to_lowercase().contains("delete"));
+    let mut answers = Vec::new();
+    let mut waiting = Vec::new();
+    for sample in samples.iter().filter(|sample| !sample.is_login) {
+        for text in with_wide_topic(sample.text) {
+            // The sample before may have narrowed or deleted the topic.
+            call(Wire::Remoting, &create).unwrap().served().unwrap();
+            if sample.name.ends_with(":waiting") {
+                waiting.push((sample.name, send(sample.wire, &text)));
+                continue;
+            }
+            let answer = call(sample.wire, &text);
+            // Kafka refuses by closing the connection.
+            assert!(answer.is_ok() || sample.wire == Wire::Kafka, "{text} got no answer");
+            answers.push((sample.name, answer));
+        }
+    }
+    answers.extend(waiting.into_iter().map(|(name, mut client)| (name, client.answer(Instant::now()))));
+    // An assignment lists its partitions in four bytes each. A group's description has the present and the target
+    // assignment, and takes fetch memory.
+    let bytes_max = |name: &str| 8 * QUEUE_COUNT * if name == "ConsumerGroupDescribe" { 2 } else { 1 };
+    answers.retain(|(name, answer)| answer.as_ref().is_ok_and(|answer| answer.bytes.len() > bytes_max(name)));
+    assert_eq!(Vec::from_iter(answers.iter().map(|(name, _)| *name)), [""; 0]);
 }
 
 #[test]
