@@ -12,7 +12,7 @@ use crate::tunables::Tunable;
 use contract::tasks::TopicView;
 use kernel::api::command::{AlterTopic, Compaction, DeclareTopic, TopicSettings};
 use kernel::api::error::DeclareError;
-use kernel::auth::Action;
+use kernel::auth::{Action, NoSources};
 use kernel::catalog::{self, Placement};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::TopicId;
@@ -266,7 +266,8 @@ impl Broker {
             self.check_attached(name, Action::Create)?;
             let queues = queues_max.clamp(1, self.tuned(Tunable::DefaultQueues).await? as u32);
             // Unchecked: `topic` has asked about the name, and `check_attached` about a denial.
-            self.acting_as(self.ctx.unchecked().into()).declare(name, queues, initial_settings(&self.settings)).await?;
+            let creator = self.ctx.unchecked().declaring(NoSources::FilledByClients);
+            self.acting_as(creator.into()).declare(name, queues, initial_settings(&self.settings)).await?;
         }
         self.topic(name, action)
     }
@@ -276,6 +277,7 @@ impl Broker {
     }
 
     /// Finds or creates a topic of one queue that the broker fills itself. Checks no rights.
+    /// The kernel refuses a name for which `copies::original_of` gives no source.
     pub async fn own_topic(&self, name: &str) -> Result<Topic, Error> {
         // Unchecked: the broker fills this topic itself, and the callers have asked about its group.
         let system = self.as_system();

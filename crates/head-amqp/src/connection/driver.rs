@@ -15,7 +15,7 @@ use contract::login::{self, DriverReply, DriverRequest, Revocation};
 use contract::view::{ClientView, ConsumerView};
 use contract::{Activity, Close, Event, Limits, Served, Stream, Submission};
 use kernel::api::queue::{Denied, Notice, QueueError, SettleAction};
-use kernel::auth::{Action, Principal, Resource};
+use kernel::auth::{Action, NoSources, Principal, Resource};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, PartitionId, RequestId};
 use std::collections::BTreeMap;
@@ -128,7 +128,11 @@ impl contract::Session for Connection {
         }
         let (shard, request_id, command) = self.commands.pop_front()?;
         // Unchecked: direct reply-to needs no permission in RabbitMQ, and the queue is exclusive to its connection.
-        let ctx = if concerns_reply_queue(&command) { Arc::new(self.ctx.unchecked()) } else { self.ctx.clone() };
+        let ctx = if concerns_reply_queue(&command) {
+            Arc::new(self.ctx.unchecked().declaring(NoSources::FilledByClients))
+        } else {
+            self.ctx.clone()
+        };
         Some(Submission { shard, ctx, request_id, command })
     }
 

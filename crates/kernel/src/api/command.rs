@@ -13,7 +13,7 @@ use crate::api::queue::{
     Recall, Route, Settle,
 };
 use crate::api::transaction::{self, InTransaction, ProducerIdAndEpoch};
-use crate::auth::{self, Action, AuthDecision, Principal, Resource};
+use crate::auth::{self, Action, AuthDecision, NoSources, Principal, Resource};
 use crate::ledger::queue::ConsumerId;
 use crate::mirror::{self, logs, state};
 use crate::telemetry::refusal::Values;
@@ -123,6 +123,12 @@ impl Ctx {
     pub fn unchecked(&self) -> Ctx {
         // Unchecked: each caller gives its own reason.
         Ctx { principal: self.principal.clone().unchecked(), ..*self }
+    }
+
+    /// See [`Principal::declaring`].
+    #[must_use]
+    pub fn declaring(self, reason: NoSources) -> Ctx {
+        Ctx { principal: self.principal.declaring(reason), ..self }
     }
 
     /// Returns the same connection without any check, for a head that has already asked on the client's behalf.

@@ -285,6 +285,7 @@ impl Access {
             is_administrator: account.is_some_and(is_administrator),
             is_superuser: account.is_some_and(is_superuser),
             is_unchecked: false,
+            no_sources: None,
             expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
             rules: self.rule_sets(namespace, &name),
             originals: self.originals.clone(),

@@ -42,7 +42,7 @@ impl Caller {
                     Principal::User(Arc::new(User { name: name.clone(), client: client.clone(), ..User::default() }))
                 });
                 // Unchecked: the sending node's head has lifted the checks, and nodes trust each other.
-                if *is_unchecked { principal.unchecked() } else { principal }
+                if *is_unchecked { principal.unchecked().declaring(super::NoSources::Trusted) } else { principal }
             }
         }
     }

@@ -36,8 +36,8 @@ pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};
 pub use rule::{Action, AuthDecision, EVERYONE, Kind, Names, Rule};
 pub use sender::Sender;
-pub use sources::CopyOf;
 pub(crate) use sources::Sources;
+pub use sources::{CopyOf, NoSources};
 
 use crate::api::system;
 use crate::telemetry::refusal::Requester;
@@ -70,7 +70,9 @@ impl Principal {
     /// Creates a user who passes every check, for a caller who was checked elsewhere. Audit lines show `name`.
     pub fn trusted(name: &str) -> Principal {
         // Unchecked: each caller gives its own reason.
-        Principal::User(Arc::new(User { name: name.into(), ..User::default() })).unchecked()
+        Principal::User(Arc::new(User { name: name.into(), ..User::default() }))
+            .unchecked()
+            .declaring(NoSources::Trusted)
     }
 
     /// The broker as the writer of its own topics (`api/system.rs`).
@@ -164,6 +166,23 @@ impl Principal {
     #[must_use]
     pub fn unchecked(self) -> Principal {
         self.edited(|user| user.is_unchecked = true)
+    }
+
+    /// Lets an unchecked user create topics and queues that have neither stored sources nor a reserved name.
+    #[must_use]
+    pub fn declaring(self, reason: NoSources) -> Principal {
+        self.edited(|user| user.no_sources = Some(reason))
+    }
+
+    /// Asks about a new topic or queue without stored sources. Code that lifts a user's rights to create an object
+    /// usually fills it with copies, and without sources a user who is denied the originals could read those copies.
+    pub(crate) fn may_omit_sources(&self, originals: &[OriginalOf], name: &str) -> bool {
+        let needs_sources = matches!(self, Principal::User(user) if user.is_unchecked && user.no_sources.is_none());
+        if !needs_sources || originals.iter().any(|original_of| original_of(name).is_some()) {
+            return true;
+        }
+        self.requester().refused(name, "permission", "refused: a declaration with lifted rights names no sources");
+        false
     }
 
     /// True if the principal may configure, write and read everything in its namespace, as a mirror's link must.

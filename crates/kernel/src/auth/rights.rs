@@ -18,7 +18,7 @@ use super::key_filter::{self, Variables, Wanted};
 use super::pattern::{Pattern, PatternError};
 use super::rule::{Action, AuthDecision, Kind, Names, Rule};
 use super::rule_set::{ALLOWED_BY_NAME, RuleSet, Strength};
-use super::sources::Copies;
+use super::sources::{Copies, NoSources};
 use crate::api::topic_settings::ANY_SOURCE;
 use borsh::{BorshDeserialize, BorshSerialize};
 use core::fmt;
@@ -250,6 +250,8 @@ pub struct User {
     pub(super) is_superuser: bool,
     /// See [`super::Principal::unchecked`].
     pub(super) is_unchecked: bool,
+    /// See [`super::Principal::declaring`].
+    pub(super) no_sources: Option<NoSources>,
     pub(super) expressions: Arc<Expressions>,
     /// The user's own rules and the rules for everyone.
     pub(super) rules: Vec<Arc<RuleSet>>,
@@ -266,6 +268,7 @@ impl PartialEq for User {
             is_administrator,
             is_superuser,
             is_unchecked,
+            no_sources,
             expressions,
             rules,
             originals: _,
@@ -274,7 +277,7 @@ impl PartialEq for User {
         } = self;
         (name, *is_administrator, *is_superuser) == (&other.name, other.is_administrator, other.is_superuser)
             && (expressions, rules) == (&other.expressions, &other.rules)
-            && *is_unchecked == other.is_unchecked
+            && (*is_unchecked, *no_sources) == (other.is_unchecked, other.no_sources)
             && copies.ptr_eq(&other.copies)
             && client.is_observer == other.client.is_observer
             && (rules.is_empty() || *client == other.client)

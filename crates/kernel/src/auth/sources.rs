@@ -14,6 +14,9 @@
 //! definition, so the shard also writes the definition's sources into the topic. Sources are names, as in rules, and
 //! thus outlast the deletion of a source.
 //!
+//! Invariant: an unchecked user creates only an object with stored sources or a reserved name ([`super::Original`]),
+//! unless the code gives a reason ([`NoSources`]). `docs/internals/copies.md` lists all such objects.
+//!
 //! The catalog carries the index to other nodes, with one pair for each copy. Release 0.2.0 skips these pairs.
 //! ```text
 //! key: 200 | namespace id u64 | name text          value: source text, ...
@@ -35,6 +38,19 @@ pub struct CopyOf {
     pub namespace: NamespaceId,
     pub name: Arc<str>,
     pub source: Arc<str>,
+}
+
+/// The reason why a topic or queue that is declared with lifted rights names no sources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoSources {
+    /// Clients fill the object with their own records, under their own rights.
+    FilledByClients,
+    /// No client can open the object, and its one reader asks about the source before each read.
+    HiddenFromClients,
+    /// The object stays empty until its coordinator stores a definition, whose `copies` name the sources.
+    NamedByDefinition,
+    /// An operator, or another node, has made the request and answers for it.
+    Trusted,
 }
 
 /// The sources of one copy, each with the number of stored facts that name it.

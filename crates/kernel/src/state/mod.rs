@@ -23,8 +23,8 @@ pub mod transactions;
 
 use crate::api::coordinator::{Converter, Coordinator, KvPair, ShardChange, StateStore};
 use crate::api::queue::VOLATILE_FROM;
-use crate::auth::Access;
 use crate::auth::registry::{ACCESS, Registry};
+use crate::auth::{Access, OriginalOf};
 use crate::catalog::Catalog;
 use crate::catalog::home_shard::Topics;
 use crate::format::FormatError;
@@ -164,6 +164,8 @@ pub struct State {
     pub queue_tally: Tally,
     /// The newest tables of the meta shard. Their quotas limit new objects, and their denials stop dead letters.
     pub published_access: Arc<Access>,
+    /// The names that this shard's coordinators reserve for copies. Known before any access tables arrive.
+    pub originals: Arc<[OriginalOf]>,
     /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
     queue_logs: BTreeMap<PartitionId, PartitionId>,
     /// The placeholder topic of all queue partitions.
@@ -206,6 +208,7 @@ impl State {
             refusing: RefusingQueues::default(),
             queue_tally: Tally::default(),
             published_access: Arc::default(),
+            originals: Arc::default(),
             queue_logs: BTreeMap::new(),
             no_topic: queues::no_topic(),
             placement_lsn: Lsn(0),

@@ -242,7 +242,7 @@ fn one_shard_may_use_the_volatile_memory_that_the_other_shards_leave() {
 fn one_users_volatile_queues_leave_capacity_for_another_user() {
     let mut system = System::with(1, ShardConfig { volatile_bytes_max: MIB as u64, ..ShardConfig::default() });
     for name in ["eve", "ann"] {
-        let ctx = Ctx { principal: Principal::with_rules(name, []), ..ctx(1) }.unchecked();
+        let ctx = Ctx { principal: Principal::trusted(name), ..ctx(1) };
         let settings = QueueSettings { life: Lifetime::Volatile, ..QueueSettings::default() };
         system.submit_as(ShardId::META, &ctx, 1, queue(name, settings));
     }

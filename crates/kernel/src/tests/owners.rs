@@ -9,7 +9,7 @@ use crate::api::queue::{DeadLetter, Lifetime, QueueSettings};
 use crate::auth::entries::{AuthEntry, AuthEntryKey, UserDefinition};
 use crate::auth::quotas::{Amount, Measure, Party, Subject};
 use crate::auth::registry::{self, ACCESS, Change};
-use crate::auth::{Action, AuthDecision, EVERYONE, Kind, Names, Principal, Rule};
+use crate::auth::{Action, AuthDecision, EVERYONE, Kind, Names, NoSources, Principal, Rule};
 use crate::ledger::queue::Settings;
 use model::{NamespaceId, ShardId, TopicId};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ fn change(system: &mut System, changes: &[Change]) {
 
 /// Sends a command as a user who has every right at that moment, and shows the reply.
 fn call_as(system: &mut System, user: &str, command: Command) -> String {
-    let ctx = Ctx { principal: Principal::with_rules(user, []), ..ctx(1) }.unchecked();
+    let ctx = Ctx { principal: Principal::trusted(user), ..ctx(1) };
     format!("{:?}", ask_as(system, &ctx, ShardId::META, command))
 }
 
@@ -189,4 +189,20 @@ fn a_later_topic_takes_dead_letters_only_from_an_owner_who_may_write_the_topic()
     change(system, &[(AuthEntryKey::User("ann".into()), Some(AuthEntry::User(disabled)))]);
     system.call_all([send(route("", "own"))]);
     assert_eq!(system.read_all("target", 0), ["own"]);
+}
+
+#[test]
+fn lifted_rights_create_nothing_without_sources_or_a_reason() {
+    let mut system = System::new(1, 1 << 22);
+    let lifted = Ctx { principal: Principal::with_rules("ann", []), ..ctx(1) }.unchecked();
+    let explained = lifted.clone().declaring(NoSources::FilledByClients);
+    let mut call = |ctx: &Ctx, command| format!("{:?}", ask_as(&mut system, ctx, ShardId::META, command));
+    for command in [topic("t", 1), plain_queue("q")] {
+        assert!(call(&lifted, command.clone()).contains("Denied"));
+        assert!(call(&explained, command).contains("(Ok("));
+    }
+    let Command::DeclareTopic(mut copy) = topic("copy", 1) else { panic!("no declaration") };
+    copy.topic = TopicId::from_random([9; 16]);
+    copy.settings = copy.settings.with_sources(["t"]);
+    assert!(call(&lifted, Command::DeclareTopic(copy)).contains("(Ok("));
 }

@@ -14,6 +14,7 @@ use crate::requests::{EventsError, PutTrigger, Saved};
 use kernel::api::coordinator::{Decision, InlineCommand, InlineResult};
 use kernel::api::error::CoordinatorError;
 use kernel::api::queue::{Alter, DeclareExchange, DeclareQueue, Lifetime, QueueError, QueueSettings};
+use kernel::auth::NoSources;
 use kernel::{Command, Reply};
 use model::{RequestId, TopicId};
 use std::collections::BTreeMap;
@@ -150,7 +151,7 @@ impl Events {
 
     fn run_inline(&mut self, commands: Vec<Command>, saving: Box<Saving>) -> Decision {
         // Unchecked: `changes.rs` has checked the rights on the queues and the targets.
-        let ctx = saving.call.ctx.unchecked();
+        let ctx = saving.call.ctx.unchecked().declaring(NoSources::NamedByDefinition);
         self.acting = Some(Acting::Saving(saving));
         let inline_commands =
             commands.into_iter().map(|command| InlineCommand { ctx: ctx.clone(), request_id: RequestId(0), command });

@@ -52,12 +52,14 @@ pub(crate) fn open(
     check_reach(&config, &loaded, &wal)?;
     let Loaded { mut checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
 
-    let originals = coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
+    let originals: std::sync::Arc<[_]> =
+        coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
     let key_words = coordinators.iter().filter_map(|coordinator| coordinator.properties().key_words).collect();
-    let registry = Registry::new(config.shard_count).with_originals(originals).with_key_words(key_words);
+    let registry = Registry::new(config.shard_count).with_originals(originals.clone()).with_key_words(key_words);
     let own = kernel_stores(registry, Outbox::new(wal.epoch));
     let stores = coordinators.into_iter().map(HostedStore::of_coordinator).chain(own);
     let mut state = State::new(Catalog::of_home_shard(config.shard), stores.collect());
+    state.originals = originals;
     let mut compacted = BTreeMap::new();
     let name = checkpoints.number.map_or(String::new(), |number| {
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()

@@ -205,6 +205,10 @@ impl PlacementOps<'_> {
             self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings),
         );
         let topic = Arc::new(home_shard::decide_declare(topics, &choice, ctx, declare)?);
+        let originals = &self.journal.state().originals;
+        if topic.settings.sources().next().is_none() && !ctx.principal.may_omit_sources(originals, &topic.name) {
+            return Err(DeclareError::Denied);
+        }
         self.check_ack(None, &topic).map_err(DeclareError::Setting)?;
         self.journal
             .check_capacity(

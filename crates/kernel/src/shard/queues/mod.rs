@@ -440,7 +440,9 @@ impl QueueOps<'_> {
                 Ok((declared, self.queue_lsn(id)))
             }
             (Err(QueueError::NoQueue), Some(settings)) => {
-                if declare.name.starts_with(crate::api::browse::TAP_PREFIX) && ctx.principal.is_client() {
+                let is_forged_tap =
+                    declare.name.starts_with(crate::api::browse::TAP_PREFIX) && ctx.principal.is_client();
+                if is_forged_tap || !ctx.principal.may_omit_sources(&self.journal.state().originals, &declare.name) {
                     let what = Denied::Queue { name: declare.name, action: Action::Create };
                     return Err(QueueError::Denied { what });
                 }

@@ -15,7 +15,7 @@ use crate::admin::{Admin, AdminError, Result, Scope};
 use kernel::api::browse::TAP_PREFIX;
 use kernel::api::query::QueueQuery;
 use kernel::api::queue::{Bind, BindTo, DeclareQueue, ExchangeSettings, Lifetime, QueueError, QueueSettings};
-use kernel::auth::{Action, Resource};
+use kernel::auth::{Action, NoSources, Resource};
 use kernel::mirror::GapList;
 use kernel::routing::{Arguments, Kind};
 use kernel::{Command, Reply, ledger::queue};
@@ -126,7 +126,7 @@ impl Admin {
     ) -> Result<(Cursor, u64)> {
         let viewer = self.enter_routing(namespace).await?;
         // Unchecked: `tap_key` asks about the viewer's right on the exchange. The tap still counts against the viewer.
-        let scope = viewer.acting_as(viewer.ctx.principal.clone().unchecked());
+        let scope = viewer.acting_as(viewer.ctx.principal.clone().unchecked().declaring(NoSources::HiddenFromClients));
         let report = optional(scope.describe_queues(QueueQuery::Topic { name: exchange.into() }).await)?;
         let found = report.and_then(|mut report| report.topics.pop());
         let key = tap_key(&viewer, exchange, found.as_ref().map(|found| &*found.settings), key)?;
