@@ -19,6 +19,7 @@ use crate::session::{ChannelKey, Delivery};
 use crate::wire::Value;
 use crate::wire::methods::{BasicConsume, BasicConsumeOk};
 use bytes::{Buf, Bytes};
+use contract::memory::Charge;
 use contract::view::ReaderView;
 use kernel::api::command::{Isolation, Locate, LocateBy, Read};
 use kernel::api::error::{LocateError, ReadError};
@@ -37,6 +38,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const READ_BYTES_MAX: u32 = 256 * 1024;
 /// Concurrent partition reads per consumer.
 const READS_MAX: usize = 4;
+/// A consumer's memory for one partition: the cursor, and an entry in the half-empty nodes of `Logs::partitions`.
+const PARTITION_BYTES: usize = size_of::<PartitionCursor>() + 2 * size_of::<PartitionId>();
+/// The lookup of one partition's start offset.
+const LOCATE_BYTES: usize = size_of::<Command>() + size_of::<PendingReply>();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -75,6 +80,8 @@ struct Reader {
     /// Number of unacknowledged deliveries.
     out: usize,
     places: Vec<PartitionCursor>,
+    /// Pays for `places`, and for their lookups until all start offsets are known.
+    charge: Charge,
     /// Index of the next partition to read, round-robin.
     turn: usize,
     waiting: VecDeque<BufferedRecord>,
@@ -101,6 +108,7 @@ impl Connection {
     ///
     /// # Errors
     /// RabbitMQ's errors for streams: `no_ack` is set, the prefetch is missing, or `x-stream-offset` is invalid.
+    /// `NoSessionMemory` if the client's owner has no room for a position in every partition.
     pub(super) fn read_log(
         &mut self,
         now: Now,
@@ -120,6 +128,8 @@ impl Connection {
         let Some(prefetch) = prefetch else { return Err(Refusal::StreamWithoutPrefetch { queue }) };
         let wrong = |why| Refusal::Argument { argument: "x-stream-offset", queue, why };
         let from = place(now, method.arguments.get("x-stream-offset")).map_err(wrong)?;
+        let bytes = topic.partitions.len() * (PARTITION_BYTES + LOCATE_BYTES);
+        let charge = self.session.memory().try_charge(bytes).map_err(|_| Refusal::NoSessionMemory)?;
         let places = topic.partitions.iter().map(|placement| PartitionCursor {
             partition: placement.partition,
             shard: placement.shard,
@@ -133,6 +143,7 @@ impl Connection {
             prefetch: usize::from(prefetch.get()),
             out: 0,
             places: places.collect(),
+            charge,
             turn: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -181,6 +192,7 @@ impl Connection {
         if reader.places.iter().any(|place| place.state == State::Unknown) {
             return;
         }
+        reader.charge.resize(reader.places.len() * PARTITION_BYTES);
         if let Some(method) = reader.asked.take() {
             let answer = BasicConsumeOk { consumer_tag: method.consumer_tag };
             let channel = reader.channel;

@@ -465,6 +465,10 @@ impl Session {
         self.gathered_bytes + self.held_bytes + usize::try_from(self.transaction_bytes).unwrap_or(usize::MAX)
     }
 
+    pub(crate) fn memory(&self) -> &ClientMemory {
+        self.charge.memory()
+    }
+
     /// The bytes of messages whose last frame has not arrived.
     pub fn unfinished_bytes(&self) -> usize {
         self.gathered_bytes

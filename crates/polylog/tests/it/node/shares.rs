@@ -110,6 +110,10 @@ fn a_small_request_about_a_wide_topic_pays_for_its_working_set() {
         let refusal = call(wire, text).unwrap();
         assert!(String::from_utf8_lossy(&refusal.bytes).contains(words), "{text}: {refusal}");
     }
+    let mut stream = send(Wire::Amqp, "60.10 0 100i16 0i8 & 60.20 0i16 'own-wide ' 0i8 ( )");
+    stream.answer(Instant::now() + LONG).unwrap().served().unwrap();
+    let refusal = stream.answer(Instant::now() + LONG).unwrap();
+    assert!(refusal.to_string().contains("the memory for sessions is full"), "{refusal}");
     // A request about one queue pays nothing for the other queues.
     for (wire, text) in [
         (Wire::Remoting, "29 topic=own-wide timestamp=1"),
