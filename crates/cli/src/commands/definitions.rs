@@ -133,7 +133,7 @@ impl Apply {
         }
         let possible = outcome.changes.iter().filter(|change| change.error.is_none());
         if !self.dry_run && possible.clone().next().is_some() {
-            let pruned = possible.filter(|change| change.action.needs_prune()).map(|change| change.object.clone());
+            let pruned = possible.filter(|it| it.action.needs_prune()).map(|it| (it.object.clone(), it.loss));
             let count = request.confirmed.insert(pruned.collect()).len() as u64;
             if count > 0 && !prompt::is_confirmed() {
                 prompt::confirm(&format!("Delete or shorten {}? {}", counted(count, "object"), outcome.loss))?;

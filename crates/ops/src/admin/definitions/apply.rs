@@ -44,8 +44,9 @@ pub struct ApplyDefinitions {
     pub secrets: Option<Fields>,
     /// Also deletes the objects that the file's lists lack, and lets messages go sooner than before.
     pub prune: Option<bool>,
-    /// Only these objects may be deleted or shortened: the `object` of each such change that a person has seen.
-    pub confirmed: Option<BTreeSet<String>>,
+    /// Only these objects may be deleted or shortened: the `object` of each such change that a person has seen,
+    /// with its `loss`. A change that would delete more than twice as many messages fails.
+    pub confirmed: Option<BTreeMap<String, Loss>>,
     /// Only compares, and changes nothing.
     pub dry_run: Option<bool>,
     /// The request begins no further change after this time, and answers with `remaining`. The default is no limit.
@@ -74,6 +75,8 @@ pub struct DefinitionChange {
     pub action: DefinitionAction,
     /// Each changed field with its old and its new value.
     pub details: Vec<String>,
+    /// The messages that the change costs.
+    pub loss: Loss,
     /// The reason why the change is not made.
     pub error: Option<String>,
 }
@@ -365,18 +368,20 @@ impl Plan {
     }
 
     fn add(&mut self, mut step: Step, loss: Loss, request: &ApplyDefinitions) {
-        let DefinitionChange { object, action, error, .. } = &mut step.change;
+        let DefinitionChange { object, action, loss: shown_loss, error, .. } = &mut step.change;
         if action.needs_prune() && request.prune != Some(true) {
             *error =
                 Some("messages would go sooner, which needs --prune; that also deletes what the file lacks".into());
-        } else if action.needs_prune() && request.confirmed.as_ref().is_some_and(|seen| !seen.contains(object)) {
+        } else if action.needs_prune() && request.confirmed.as_ref().is_some_and(|seen| !seen.contains_key(object)) {
             *error = Some("this change was not a part of the question; apply the file again".to_owned());
         }
         if error.is_some() {
             return self.answer.changes.push(step.change);
         }
         self.answer.loss += loss;
-        step.loss = loss;
+        *shown_loss = loss;
+        // Each request plans anew, so its own count may be far above the count that the person has accepted.
+        step.loss = request.confirmed.as_ref().and_then(|seen| seen.get(object)).copied().unwrap_or(loss);
         if *action == DefinitionAction::Delete { self.deletions.push(step) } else { self.puts.push(step) }
     }
 }
@@ -401,7 +406,13 @@ fn details(object: &Object) -> Vec<String> {
 impl Step {
     fn new(object: Object, action: DefinitionAction) -> Step {
         Step {
-            change: DefinitionChange { object: object.label(), action, details: details(&object), error: None },
+            change: DefinitionChange {
+                object: object.label(),
+                action,
+                details: details(&object),
+                loss: Loss::default(),
+                error: None,
+            },
             object,
             loss: Loss::default(),
         }
@@ -420,8 +431,8 @@ impl Step {
             return Ok(());
         }
         Err(AdminError::conflict(format!(
-            "after the file's other changes, messages would go sooner than shown. {loss} To accept that, apply the \
-             file again with --prune"
+            "after new messages or the file's other changes, messages would go sooner than shown. {loss} To accept \
+             that, apply the file again with --prune"
         )))
     }
 

@@ -227,3 +227,21 @@ fn ten_thousand_objects_arrive_in_several_requests() {
     assert_eq!(apply(&cli, "", file.clone()).ok().lines().count(), 10_000 - 64);
     assert_eq!(apply(&cli, "--prune", file).ok(), "");
 }
+
+#[test]
+fn a_confirmed_deletion_fails_if_it_costs_far_more_than_the_question_said() {
+    let cli = Cli::new();
+    cli.run("topic create t").ok();
+    cli.run_with("produce t", "a\n").ok();
+    let send = |field: &str, value: Value| {
+        let body = json!({ "definitions": { "polylog_definitions": 1, "namespace": "/", "topics": [] }, "prune": true, field: value });
+        cli.http(&format!("POST /v1/definitions/apply {body}"))["changes"][0].clone()
+    };
+    let question = || json!({ "topics/t": send("dry_run", true.into())["loss"] });
+    let seen = question();
+    cli.run_with("produce t", "b\nc\n").ok();
+    let refused = send("confirmed", seen);
+    assert!(refused["error"].to_string().contains("This deletes 3 messages."), "{refused}");
+    let done = send("confirmed", question());
+    assert_eq!((&done["action"], &done["error"]), (&json!("delete"), &Value::Null));
+}
