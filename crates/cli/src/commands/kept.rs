@@ -8,6 +8,7 @@ use clap::Args;
 use ops::admin::kept::{KeptTopic, RestoredTopic};
 use ops::text::counted;
 use ops::text::moment::write_rfc3339;
+use ops::text::shell::quoted;
 use serde_json::json;
 
 const COLUMNS: &[Shown] = &[
@@ -73,10 +74,11 @@ impl Discard {
 /// kept, and the deletions have succeeded, so a refusal is no error.
 pub fn tell_how_to_undo(api: &Api, deleted: &[String]) {
     let Ok(kept) = api.rows::<KeptTopic>("kept-topics", "") else { return };
+    let flag = api.log_namespace.as_ref().map(|name| format!(" --namespace={}", quoted(name))).unwrap_or_default();
     for name in deleted {
         let until_ms = kept.iter().filter(|it| it.name == *name).filter_map(|it| it.until_ms).max();
         match until_ms.and_then(|at_ms| write_rfc3339(at_ms as i64)) {
-            Some(until) => tell!("to undo, run before {until}: polylog topic restore {}", plain(name)),
+            Some(until) => tell!("to undo, run before {until}: polylog topic restore {}{flag}", quoted(name)),
             None => tell!("the deletion of {} is final", plain(name)),
         }
     }

@@ -70,7 +70,7 @@ pub struct Api {
     missing_nodes: RefCell<BTreeSet<u64>>,
     /// The namespace of the requests for topics and groups, unless that is the default namespace.
     #[arg(skip)]
-    log_namespace: Option<String>,
+    pub log_namespace: Option<String>,
 }
 
 /// The flags of `topic` and `group`, which scripts mix with `produce` and `consume`.

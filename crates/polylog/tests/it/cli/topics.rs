@@ -151,6 +151,10 @@ fn a_deletion_names_its_undo_and_a_check_explains_a_closed_copy() {
     cli.run("topic create cards").ok();
     assert!(cli.run("topic delete cards --yes").err.ends_with(": polylog topic restore cards\n"));
     cli.run("topic restore cards --as copy").ok();
+    cli.http("PUT /v1/namespaces/shop {}");
+    cli.run("topic create orders --namespace shop").ok();
+    let hint = cli.run("topic delete orders --yes --namespace shop").err;
+    assert_eq!(cli.run(hint.rsplit_once(": polylog ").unwrap().1.trim()).err, "restored: orders\n");
     cli.http(r#"PUT /v1/users/ann {"password":"ann"}"#);
     cli.run("permission set ann").ok();
     cli.run("rule add ann --deny read --topic cards").ok();
