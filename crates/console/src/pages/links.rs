@@ -259,8 +259,10 @@ async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
     let table = Table::new(view, &sets)
         .text(("Topic or queue", "主题或队列"), |it| match it.topic.as_ref().or(it.queue.as_ref()) {
             Some(name) => text::name(name),
-            None if it.kind == OrphanKind::Definitions => html! { (view.t(("Definitions and users", "定义和用户"))) },
-            None => html! { (view.t(("Delayed, retained or half messages", "延迟消息、保留消息或半消息"))) },
+            None if it.kind == OrphanKind::Definitions => {
+                html! { (view.t(("Definitions, users and retained messages", "定义、用户和保留消息"))) }
+            }
+            None => html! { (view.t(("Delayed or half messages", "延迟消息或半消息"))) },
         })
         .number(("Partition", "分区"), |it| text::maybe(it.partition, |index| html! { (index) }))
         .number(("Records", "消息数"), |it| text::count(it.record_count));

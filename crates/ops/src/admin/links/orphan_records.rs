@@ -31,7 +31,7 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OrphanRecord {
-    /// The topic; null for a message of a queue, and for a delayed, retained or half message.
+    /// The topic; null for a message of a queue, and for a delayed or half message.
     pub topic: Option<String>,
     /// The partition's index.
     pub partition: Option<u32>,

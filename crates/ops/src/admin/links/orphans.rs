@@ -28,11 +28,11 @@ pub struct OrphanSet {
     /// The content of the set.
     #[serde(default)]
     pub kind: OrphanKind,
-    /// The topic; null for a queue, and for delayed, retained or half messages.
+    /// The topic; null for a queue, and for delayed or half messages.
     pub topic: Option<String>,
     /// The partition's index.
     pub partition: Option<u32>,
-    /// The queue; null for a topic, and for delayed, retained or half messages.
+    /// The queue; null for a topic, and for delayed or half messages.
     pub queue: Option<String>,
     /// The number of records. In a topic, the number also counts markers and the other records between orphans.
     pub record_count: u64,

@@ -68,6 +68,11 @@ fn try_login(node: &Node, headers: &str, form: &str) -> Answer {
     send(node, "/console/login", headers, Some(form))
 }
 
+/// The HTML of a page, as `guest` sees it.
+pub fn guests_page(node: &Node, page: &str) -> String {
+    Browser::log_in(node, "guest").get(node, page).body
+}
+
 struct Browser {
     cookie: String,
     token: String,

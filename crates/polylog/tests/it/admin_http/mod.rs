@@ -5,7 +5,7 @@ mod admin;
 mod advice;
 mod alerts;
 mod central_settings;
-mod console;
+pub mod console;
 mod dead_letters;
 mod events;
 mod history;

@@ -5,6 +5,7 @@
 //! `y`. Each row has a namespace and a link of its own, so that one pair of brokers serves all rows.
 
 use super::sites::{listener, run, try_run};
+use crate::admin_http::console::guests_page;
 use crate::support::mqtt_client::MqttClient;
 use crate::support::process::{Node, TestDir, polylog, serve, until};
 use crate::support::rocketmq_client::{RocketMqClient, request};
@@ -467,6 +468,8 @@ fn the_old_homes_changes_return_on_request_and_replace_nothing_that_the_new_home
     until(|| get(&old, "site")["role"] == "mirror");
     run_all(&new, "link wait dr");
     until(|| get(&new, "links/dr")["warning"].to_string().contains("shared"));
+    let page = guests_page(&old, "links");
+    assert!(page.contains("users and retained messages") && !page.contains("half messages"), "{page}");
     old.kill();
     let orphans = export(&start(&dir.data(), None));
 
