@@ -304,6 +304,7 @@ fn subject_filter(query: &Query) -> Result<Option<String>, Refusal> {
 }
 
 fn all_indexes(topic: &TopicView) -> Result<Vec<u32>, Refusal> {
+    // No shares: the limit applies to each stream.
     if topic.unreserved_count() > PARTITIONS_MAX {
         let why = format!("a stream reads at most {PARTITIONS_MAX} partitions: choose some with ?partitions=0,1,2");
         return Err(Kind::Malformed.because(why));

@@ -234,7 +234,8 @@ fn a_confirmed_deletion_fails_if_it_costs_far_more_than_the_question_said() {
     cli.run("topic create t").ok();
     cli.run_with("produce t", "a\n").ok();
     let send = |field: &str, value: Value| {
-        let body = json!({ "definitions": { "polylog_definitions": 1, "namespace": "/", "topics": [] }, "prune": true, field: value });
+        let file = json!({ "polylog_definitions": 1, "namespace": "/", "topics": [] });
+        let body = json!({ "definitions": file, "prune": true, field: value });
         cli.http(&format!("POST /v1/definitions/apply {body}"))["changes"][0].clone()
     };
     let question = || json!({ "topics/t": send("dry_run", true.into())["loss"] });
