@@ -109,7 +109,9 @@ impl Store {
     fn join(&self, shard_count: u32, format: Format, key_ring: Option<RingId>) -> Result<Identity, ConnectError> {
         // The probe writes objects, and a newer version's bucket must stay untouched.
         self.find_identity()?;
-        if let Some(finding) = self.probe()? {
+        if self.is_s3()
+            && let Some(finding) = self.probe()?
+        {
             return Err(self.refused(&format!(
                 "the store breaks conditional puts: {finding}. Two nodes could own one shard and lose records. Use \
                  another store, or storage = \"tiered\""
@@ -179,6 +181,7 @@ impl Store {
     fn failed(&self, error: &StoreError) -> ConnectError {
         match error {
             StoreError::Refused(why) => self.refused(why),
+            _ if !self.is_s3() => ConnectError::Away(format!("cannot reach {self}: {error}")),
             StoreError::Conflict | StoreError::Unavailable(_) => ConnectError::Away(format!(
                 "cannot reach {self} at {}: {error}. Check bucket.endpoint, the network and the store",
                 self.server()

@@ -8,6 +8,7 @@ use crate::client::{self, Account, Client};
 use crate::lanes::RequestLane;
 use crate::log_address::LogAddress;
 use crate::transport::Transport;
+use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
@@ -51,8 +52,16 @@ pub struct Options {
 #[derive(Clone)]
 pub struct Store(Arc<Shared>);
 
+/// A store that answers the requests without S3. `Display` names the store in messages.
+pub trait Engine: fmt::Display + Send + Sync {
+    /// The threads on which the futures of [`Engine::execute`] run.
+    fn threads(&self) -> &Handle;
+    /// Sends one request once, and ends in bounded time.
+    fn execute(&self, request: Request) -> BoxFuture<'static, Outcome>;
+}
+
 struct Shared {
-    account: Account,
+    back_end: BackEnd,
     /// `None` for the main bucket.
     log_address: Option<LogAddress>,
     logs: OnceLock<Vec<Store>>,
@@ -63,6 +72,15 @@ struct Shared {
     put_rate_max: Option<u32>,
     metrics: Arc<BucketMetrics>,
     lanes: [Semaphore; RequestLane::ALL.len()],
+}
+
+enum BackEnd {
+    S3(Box<S3>),
+    Engine(Arc<dyn Engine>),
+}
+
+struct S3 {
+    account: Account,
     urgent: Workers,
     bulk: Workers,
 }
@@ -106,10 +124,17 @@ impl Store {
         Ok(store)
     }
 
+    /// A store whose requests go to `engine`, and cost nothing.
+    ///
+    /// # Errors
+    /// The cluster's name is too long.
+    pub fn with_engine(engine: Arc<dyn Engine>, cluster_name: &str) -> Result<Store, String> {
+        let options = Options { cluster_name: cluster_name.to_owned(), ..Options::default() };
+        let metrics = Arc::new(BucketMetrics::new(engine.to_string(), options.prices, Instant::now()));
+        Store::new(BackEnd::Engine(engine), metrics, None, &options)
+    }
+
     pub(crate) fn open_in(environment: AmazonS3Builder, options: &Options) -> Result<Store, String> {
-        if options.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
-            return Err(format!("cluster.name must have at most {CLUSTER_NAME_BYTES_MAX} bytes"));
-        }
         let account = Account::new(environment, &options.url, &options.endpoint, &options.region)?;
         let addresses = LogAddress::parse_all(&options.log_url).map_err(|why| format!("bucket.log_url {why}"))?;
         // The default pace would undo the speed for which an operator chose log stores.
@@ -127,7 +152,7 @@ impl Store {
     /// # Errors
     /// The text names the missing variables.
     pub(crate) fn open_log(&self, address: &LogAddress) -> Result<Store, String> {
-        let account = self.0.account.for_log(address)?;
+        let account = self.s3().ok_or("only a bucket has log stores")?.account.for_log(address)?;
         let prices = match &account.location {
             location if !location.charges_for_requests() => Prices::default(),
             location if location.is_directory_bucket() => EXPRESS_PRICES,
@@ -142,9 +167,22 @@ impl Store {
         let client = || account.client(Transport::new(metrics.clone(), latency));
         let urgent = Workers::start("bucket-log", 1, client()?)?;
         let bulk = Workers::start("bucket-bulk", if log_address.is_some() { 1 } else { 2 }, client()?)?;
+        Store::new(BackEnd::S3(Box::new(S3 { account, urgent, bulk })), metrics, log_address, options)
+    }
+
+    fn new(
+        back_end: BackEnd,
+        metrics: Arc<BucketMetrics>,
+        log_address: Option<LogAddress>,
+        options: &Options,
+    ) -> Result<Store, String> {
+        if options.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
+            return Err(format!("cluster.name must have at most {CLUSTER_NAME_BYTES_MAX} bytes"));
+        }
+        let charges = matches!(&back_end, BackEnd::S3(s3) if s3.account.location.charges_for_requests());
         let put_rate_max = match options.put_rate_max {
             Some(rate) => (rate > 0).then_some(rate as u32),
-            None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
+            None => charges.then_some(CLOUD_PUT_RATE_MAX),
         };
         // No shares: one request to the bucket carries the records of many users.
         let lanes = RequestLane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
@@ -153,15 +191,13 @@ impl Store {
         Ok(Store(Arc::new(Shared {
             logs: OnceLock::new(),
             has_backup_key: AtomicBool::new(false),
-            account,
+            back_end,
             log_address,
             prices,
             cluster_name,
             put_rate_max,
             metrics,
             lanes,
-            urgent,
-            bulk,
         })))
     }
 
@@ -172,8 +208,9 @@ impl Store {
 
     /// True if the other store's objects lie below this store's prefix.
     pub fn contains(&self, other: &Store) -> bool {
-        let outer = &self.0.account.location;
-        let inner = &other.0.account.location;
+        let [Some(outer), Some(inner)] = [self, other].map(|store| Some(&store.s3()?.account.location)) else {
+            return false;
+        };
         (&outer.endpoint, &outer.bucket) == (&inner.endpoint, &inner.bucket) && inner.prefix.starts_with(&outer.prefix)
     }
 
@@ -189,7 +226,7 @@ impl Store {
 
     /// The time of an object's last put by the store's clock, in Unix milliseconds. `None` without an answer. Blocks.
     pub fn modified_ms(&self, key: &str) -> Option<i64> {
-        self.0.bulk.handle.block_on(self.0.bulk.client.modified_ms(key))
+        self.s3().and_then(|s3| s3.bulk.handle.block_on(s3.bulk.client.modified_ms(key)))
     }
 
     /// Log puts a second for each shard. `None` means no limit.
@@ -208,8 +245,9 @@ impl Store {
 
     /// The endpoint, with the name that the store gives itself.
     pub(crate) fn server(&self) -> String {
-        let endpoint = self.0.account.location.endpoint.as_deref().unwrap_or("Amazon S3");
-        match [&self.0.urgent, &self.0.bulk].iter().find_map(|workers| workers.client.transport.server()) {
+        let Some(s3) = self.s3() else { return "the peers".to_owned() };
+        let endpoint = s3.account.location.endpoint.as_deref().unwrap_or("Amazon S3");
+        match [&s3.urgent, &s3.bulk].iter().find_map(|workers| workers.client.transport.server()) {
             Some(server) => format!("{endpoint} ({server})"),
             None => endpoint.to_owned(),
         }
@@ -217,17 +255,23 @@ impl Store {
 
     /// The ids of the lifecycle rules that endanger the node's objects, as far as the store shows its rules. Blocks.
     pub(crate) fn harmful_rules(&self) -> Vec<String> {
-        self.0.bulk.handle.block_on(self.0.bulk.client.harmful_rules()).unwrap_or_default()
+        self.s3().and_then(|s3| s3.bulk.handle.block_on(s3.bulk.client.harmful_rules())).unwrap_or_default()
     }
 
     pub(crate) fn threads(&self, lane: RequestLane) -> &Handle {
-        &self.workers(lane).handle
+        match &self.0.back_end {
+            BackEnd::S3(s3) => &s3.workers(lane).handle,
+            BackEnd::Engine(engine) => engine.threads(),
+        }
     }
 
     /// Must run on [`Store::threads`] of the lane.
     pub(crate) async fn execute(self, lane: RequestLane, request: Request) -> Outcome {
         let outcome = match tokio::time::timeout(LANE_WAIT_MAX, self.0.lanes[lane as usize].acquire()).await {
-            Ok(_permit) => self.workers(lane).client.execute(&request).await,
+            Ok(_permit) => match &self.0.back_end {
+                BackEnd::S3(s3) => s3.workers(lane).client.execute(&request).await,
+                BackEnd::Engine(engine) => engine.execute(request.clone()).await,
+            },
             Err(_) => Err(StoreError::Unavailable("the store is too slow for the node's requests".to_owned())),
         };
         let outcome = match (outcome, &self.0.log_address) {
@@ -241,8 +285,15 @@ impl Store {
         outcome
     }
 
-    fn workers(&self, lane: RequestLane) -> &Workers {
-        if lane.is_urgent() { &self.0.urgent } else { &self.0.bulk }
+    pub(crate) fn is_s3(&self) -> bool {
+        self.s3().is_some()
+    }
+
+    fn s3(&self) -> Option<&S3> {
+        match &self.0.back_end {
+            BackEnd::S3(s3) => Some(s3),
+            BackEnd::Engine(_) => None,
+        }
     }
 
     /// Logs the start and the end of trouble, and not each failure.
@@ -270,10 +321,17 @@ impl Store {
 
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0.log_address {
-            Some(address) => address.fmt(f),
-            None => self.0.account.location.fmt(f),
+        match (&self.0.log_address, &self.0.back_end) {
+            (Some(address), _) => address.fmt(f),
+            (None, BackEnd::S3(s3)) => s3.account.location.fmt(f),
+            (None, BackEnd::Engine(engine)) => engine.fmt(f),
         }
+    }
+}
+
+impl S3 {
+    fn workers(&self, lane: RequestLane) -> &Workers {
+        if lane.is_urgent() { &self.urgent } else { &self.bulk }
     }
 }
 

@@ -22,7 +22,7 @@ mod xml;
 
 pub use connect::Purpose;
 pub use driver::{Driver, StoreBlobs, now_us};
-pub use handle::{Options, Store};
+pub use handle::{Engine, Options, Store};
 pub use location::is_url;
 pub use log_address::LogAddress;
 pub use log_store::LogStoreError;
