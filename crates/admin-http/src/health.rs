@@ -2,17 +2,47 @@
 //! `/readyz` tells a load balancer whether to send clients to this node.
 
 use crate::about;
+use crate::listener::{BoundedListener, Source};
 use crate::pages::Pages;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use node::settings::StorageMode;
+use contract::memory::Budget;
+use node::net::listener::listen;
+use node::net::proxy::Acceptor;
+use node::settings::{Loaded, StorageMode};
+use ops::Health;
 use ops::health::Phase;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A home site that starts waits this long for its mirrors. A dial takes 10 s at most, and the pause after it 5 s.
 const MIRROR_WAIT: Duration = Duration::from_secs(30);
 /// A probe waits this long for the states of the links, so that a busy shard does not fail the probe.
 const LINKS_WAIT: Duration = Duration::from_millis(500);
+
+/// The heads of all requests to a node that only answers health checks.
+const HEALTH_ONLY_BYTES_MAX: usize = 1 << 20;
+
+/// Answers `/healthz`, and every other request with the phase of the start, until the future is dropped.
+///
+/// # Errors
+/// `http.bind` cannot be bound.
+pub async fn serve_health_only(loaded: &Loaded, health: Arc<Health>) -> Result<(), String> {
+    let address = loaded.settings.http_bind;
+    let wrong = |error: std::io::Error| format!("cannot listen on {address} for HTTP: {error}");
+    let source = Source::Socket(Acceptor::new(listen(address).map_err(wrong)?, "http", loaded.http_proxies.clone()));
+    let memory = Budget::new("memory.session_bytes_max", HEALTH_ONLY_BYTES_MAX);
+    let answer = move |uri: Uri| async move {
+        let (status, text) = match uri.path() {
+            "/healthz" => (StatusCode::OK, "alive\n".to_owned()),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", health.phase())),
+        };
+        // A connection that stayed open would never reach the full server.
+        (status, [(header::CONNECTION, "close")], text)
+    };
+    let routes = axum::Router::new().fallback(answer);
+    axum::serve(BoundedListener::new(source, Arc::default(), memory), routes).await.map_err(wrong)
+}
 
 /// With a `namespace`, only that namespace's home site is ready. A missing namespace gets the answer of a mirror.
 pub async fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
@@ -35,11 +65,16 @@ pub async fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
         let text = format!("waiting: a mirror may have been promoted; this site waits {MIRROR_WAIT:?} for its word\n");
         return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     }
+    let replica = pages.node.get().and_then(|node| node.replica.get()).filter(|_| phase == Phase::Ready);
+    if let Some(outage) = replica.and_then(|replica| replica.store.status().outage) {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {outage}\n")).into_response();
+    }
     if phase == Phase::Ready && about::is_disk_full(pages) {
         // The status stays 200, because a load balancer must still send the consumers that free the disk.
         return format!("degraded: {}\n", about::DISK_FULL).into_response();
     }
     if phase == Phase::Ready
+        && replica.is_none()
         && let Some(problem) = pages.metrics.bucket.get().and_then(|bucket| bucket.problem(std::time::Instant::now()))
     {
         // A tiered node acknowledges from its disk, and goes on without the bucket.
@@ -57,6 +92,9 @@ pub async fn readyz(pages: &Pages, namespace: Option<&str>) -> Response {
         && let Some(problem) = pages.node.get().and_then(|node| node.problem().or_else(|| node.peers.get()?.problem()))
     {
         // The node still serves the other shards.
+        return format!("degraded: {problem}\n").into_response();
+    }
+    if let Some(problem) = replica.and_then(|replica| replica.problem()) {
         return format!("degraded: {problem}\n").into_response();
     }
     let log_stores = pages.metrics.log_stores.seen.lock().clone();

@@ -49,6 +49,7 @@ mod sql_jobs;
 mod turns;
 mod v1;
 
+pub use health::serve_health_only;
 pub use pages::About;
 pub use plug::Plug;
 pub use server::Server;

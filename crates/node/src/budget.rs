@@ -42,12 +42,19 @@ pub fn zone_cache_bytes_max(limits: &Limits) -> u64 {
     (limits.total_bytes_max / 32).min(128 * MIB)
 }
 
+/// The Raft log of a replicated store: room for the tails of three nodes, and for the time until their deletion.
+pub fn raft_log_bytes_max(limits: &Limits) -> u64 {
+    (4 * limits.tail_bytes_max).clamp(32 * MIB, 1_024 * MIB)
+}
+
 pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;
     // Each segment in a bucket costs a read at every take-over, so fewer and larger segments are better there.
     let tail_cap_bytes = match (settings.storage, settings.tier_local_bytes_max) {
         (StorageMode::Bucket, _) => 256 * MIB,
+        // Each node also holds the Raft log, and with it the tails of the other nodes.
+        (StorageMode::Replicated, _) => (eighth / 5).clamp(4 * MIB, 64 * MIB),
         // The WAL and the disk reserve take up to 5.5 tails, which is then a third of the disk budget.
         (StorageMode::Tiered, Some(disk_bytes)) => (disk_bytes / 16).clamp(4 * MIB, 64 * MIB),
         _ => 64 * MIB,

@@ -5,6 +5,7 @@
 
 use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
+use crate::bucket::replica::Replica;
 use crate::bucket::tiering::Tiering;
 use crate::egress::{Client, Guard};
 use crate::encryption::Encryption;
@@ -75,6 +76,8 @@ pub struct Node {
     pub usage: Usage,
     pub schemas: Arc<SchemaCache>,
     pub(crate) deferral_turns: DeferralTurns,
+    /// Set for replicated storage, before the node joins its cluster.
+    pub replica: OnceLock<Arc<Replica>>,
     /// Set once the node has joined a cluster.
     pub peers: OnceLock<Arc<Peers>>,
     pub peer_requests: Arc<PeerRequests>,
@@ -128,6 +131,7 @@ impl Node {
             mailboxes: Mailboxes::new(fetch_memory.clone()),
             fetch_memory,
             forwarding: OnceLock::new(),
+            replica: OnceLock::new(),
             catalog: ArcSwap::from_pointee(Catalog::default().with_format(upgrade.format.clone())),
             format: upgrade.format.clone(),
             upgrade,

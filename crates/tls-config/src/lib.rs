@@ -3,7 +3,13 @@
 //!
 //! Owns: the cryptography provider, the protocol versions of clients, and reading PEM files.
 //! Must not know: sockets, or which authorities a caller trusts.
-//! Invariant: every client verifies the server's chain and host name. No option turns the check off.
+//! Invariant: every [`client`] verifies the server's chain and host name. No option turns the check off.
+
+#[cfg(feature = "self-signed")]
+mod self_signed;
+
+#[cfg(feature = "self-signed")]
+pub use self_signed::SelfSigned;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;

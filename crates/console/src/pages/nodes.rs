@@ -162,7 +162,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             let pin = action(if it.pinned { "unpin-shard" } else { "pin-shard" }, it.id);
             html! { (action("move-shard", it.id)) (pin) @if has_pools && it.id > 0 { (action("shard-pool", it.id)) } }
         });
-    let add_shards = html! { @if own.storage.mode == "bucket" { (button(view, "add-shards", &[])) } };
+    let is_cluster = ["bucket", "replicated"].contains(&&*own.storage.mode);
+    let add_shards = html! { @if is_cluster { (button(view, "add-shards", &[])) } };
     let listeners = Table::new(view, &own.listeners)
         .text(
             ("Protocol", "协议"),

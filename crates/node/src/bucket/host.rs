@@ -6,6 +6,7 @@
 //! Invariants: a shard has at most one task. Each task ends with exactly one [`ShardEvent::Closed`].
 
 use super::reads::BucketReads;
+use super::replica::{Replica, STATUS_INTERVAL};
 use super::shard_task;
 use crate::node::Node;
 use crate::shards::budgets;
@@ -13,13 +14,14 @@ use crate::shards::mailbox::Mail;
 use cluster::members::Closed;
 use contract::settings::Values;
 use kernel::shard::{Budgets, ShardConfig};
+use model::storage::WalDone;
 use model::{Lsn, NodeId, ShardEpoch, ShardId};
 use parking_lot::Mutex;
 use s3::Store;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use storage::disk::real::RealDisk;
 use tokio::sync::{mpsc, watch};
@@ -82,6 +84,7 @@ pub struct Host {
     log_ends: Vec<AtomicU64>,
     /// Each held shard's part of the budgets. Budgets and layouts are mailed under this lock, which keeps their order.
     part: Mutex<Budgets>,
+    is_store_full: AtomicBool,
     /// Set by a running backup.
     pub(super) restraint: watch::Sender<cluster::backup::Restraint>,
     orders: Mutex<BTreeMap<ShardId, watch::Sender<Order>>>,
@@ -100,6 +103,7 @@ impl Host {
                 resources,
                 log_ends,
                 part,
+                is_store_full: AtomicBool::new(false),
                 restraint: Default::default(),
                 orders: Default::default(),
                 events,
@@ -169,12 +173,48 @@ impl Host {
         }
     }
 
+    /// Tells the shards about full disks, until the member fails and thereby stops the node.
+    pub async fn watch_replica(self: Arc<Host>, replica: Arc<Replica>, is_disk_short: Arc<AtomicBool>) {
+        let following = async {
+            loop {
+                let status = replica.store.status();
+                let mut disks = status.members.iter().filter(|it| it.role.votes()).filter_map(|it| it.disk);
+                is_disk_short.store(disks.any(|disk| disk.is_full), Ordering::Relaxed);
+                self.set_store_full(status.is_full);
+                tokio::time::sleep(STATUS_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            why = replica.store.failure() => self.node.failure.report(why),
+            () = following => {}
+        }
+    }
+
+    /// Makes the shards refuse new records, or take them again. Consumers and deletions go on, and free the space.
+    fn set_store_full(&self, is_full: bool) {
+        if self.is_store_full.swap(is_full, Ordering::Relaxed) != is_full {
+            let _order = self.part.lock();
+            for mailbox in &self.node.shards {
+                mailbox.put(self.capacity(is_full));
+                mailbox.drain_soon(&self.node);
+            }
+        }
+    }
+
+    fn capacity(&self, is_full: bool) -> Mail {
+        let left_bytes = if is_full { self.resources.budgets.tail_bytes_max } else { 0 };
+        Mail::Wal(WalDone::Capacity { is_there: !is_full, left_bytes })
+    }
+
     /// Tells a shard that has just entered its mailbox about the changes during its opening.
     pub(super) fn brief(&self, shard: ShardId) {
         let part = self.part.lock();
         let mailbox = &self.node.shards[shard.0 as usize];
         mailbox.put(Mail::Layout(self.node.shards.layout()));
         mailbox.put(Mail::Budgets(*part));
+        if self.is_store_full.load(Ordering::Relaxed) {
+            mailbox.put(self.capacity(true));
+        }
     }
 
     /// The shards that this node is opening, serving or releasing.

@@ -8,6 +8,7 @@ pub mod host;
 mod inventory;
 pub mod log_stores;
 pub mod reads;
+pub mod replica;
 mod shard_io;
 mod shard_task;
 pub mod tiering;

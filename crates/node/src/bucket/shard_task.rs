@@ -60,7 +60,7 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         tuning: Tuning {
             put_rate_max: resources.store.put_rate_max().unwrap_or(0),
             log_age_us_max: resources.log_age.as_micros() as u64,
-            ..Tuning::default()
+            ..node.replica.get().map_or_else(Tuning::default, |_| super::replica::tuning())
         },
     })
     .with_known_end(claimant.log_end)

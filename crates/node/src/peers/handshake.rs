@@ -12,23 +12,15 @@ use cluster::Versions;
 use cluster::members::Profile;
 use model::NodeId;
 use model::format::FormatGate;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::io;
-use std::sync::Arc;
-use tls_config::provider;
+use tls_config::SelfSigned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-const SERVER_NAME: &str = "polylog";
 const GREETING_BYTES_MAX: usize = 1024;
 /// Beats and requests are JSON, to which versions only add fields.
 const JSON_LANE_VERSION: u32 = 1;
@@ -77,27 +69,14 @@ impl Credentials {
         versions: Versions,
         format: FormatGate,
     ) -> Result<Credentials, Box<dyn std::error::Error>> {
-        let made = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
-        let chain = vec![made.cert.der().clone()];
-        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let verifier = Arc::new(ProofOfKey(provider().signature_verification_algorithms));
-        let mut server = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(verifier.clone())
-            .with_single_cert(chain.clone(), key.clone_key())?;
-        server.send_tls13_tickets = 0;
-        let client = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier)
-            .with_client_auth_cert(chain, key)?;
+        let tls = SelfSigned::generate()?;
         Ok(Credentials {
-            fingerprint: fingerprint(made.cert.der()),
+            fingerprint: fingerprint(&tls.certificate),
             cluster_id: cluster_id.to_owned(),
             versions,
             format,
-            acceptor: Arc::new(server).into(),
-            connector: Arc::new(client).into(),
+            acceptor: tls.server.into(),
+            connector: tls.client.into(),
         })
     }
 
@@ -107,8 +86,7 @@ impl Credentials {
         self.admit(lane, version).map_err(io::Error::other)?;
         let socket = TcpStream::connect(&peer.address).await?;
         socket.set_nodelay(true)?;
-        let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
-        let mut stream = Stream::from(self.connector.connect(name, socket).await?);
+        let mut stream = Stream::from(self.connector.connect(SelfSigned::server_name(), socket).await?);
         if peer_fingerprint(&stream)? != peer.fingerprint {
             return Err(io::Error::other("another process answers at that address"));
         }
@@ -175,69 +153,11 @@ async fn read<T: DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
     serde_json::from_slice(json).map_err(|_| malformed())
 }
 
-/// Checks only that the peer holds the key of its certificate. The fingerprint is checked after the TLS handshake,
-/// because that check may need a read from the bucket.
-#[derive(Debug)]
-struct ProofOfKey(WebPkiSupportedAlgorithms);
-
-type Signed = Result<HandshakeSignatureValid, rustls::Error>;
-
-impl ServerCertVerifier for ProofOfKey {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
-        verify_tls12_signature(text, by, signed, &self.0)
-    }
-
-    fn verify_tls13_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
-        verify_tls13_signature(text, by, signed, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
-}
-
-impl ClientCertVerifier for ProofOfKey {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
-        verify_tls12_signature(text, by, signed, &self.0)
-    }
-
-    fn verify_tls13_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
-        verify_tls13_signature(text, by, signed, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use std::sync::Arc;
     use tokio::net::TcpListener;
 
     fn current(cluster_id: &str) -> Credentials {

@@ -7,7 +7,7 @@
 use super::forwarding::Forwarding;
 use super::handshake::Credentials;
 use super::link::{Bounds, FRAME_BYTES_MAX};
-use super::mesh::{Mesh, Observation, Wiring};
+use super::mesh::{ClusterPort, Mesh, Observation, Wiring};
 use super::profile;
 use crate::bucket::host::{Claimant, Host, ShardEvent};
 use crate::net::listener::listen;
@@ -98,9 +98,17 @@ impl Peers {
         listeners: Vec<Advertised>,
         http: SocketAddr,
     ) -> Result<Arc<Peers>, String> {
-        let settings = &loaded.settings;
+        let mut settings = loaded.settings.clone();
+        if settings.cluster_advertise.is_empty() {
+            // The default route may lead into another network than that of the peers.
+            settings.cluster_advertise = node.replica.get().and_then(|it| it.own_address()).unwrap_or_default();
+        }
+        let settings = &settings;
         let unbound = |error| format!("cannot listen on {} for other nodes: {error}", settings.cluster_bind);
-        let listener = listen(settings.cluster_bind).map_err(unbound)?;
+        let listener = match node.replica.get() {
+            Some(replica) => ClusterPort::Shared(replica.clone()),
+            None => ClusterPort::Own(listen(settings.cluster_bind).map_err(unbound)?),
+        };
         let credentials = Credentials::generate(cluster_id, node.upgrade.own, node.format.clone())
             .map_err(|why| format!("cannot make a key: {why}"))?;
         let profile = Profile {

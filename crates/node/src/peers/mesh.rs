@@ -10,6 +10,7 @@
 use super::handshake::{Caller, Credentials, Lane, Stream};
 use super::link::{Bounds, Link, LinkHandler};
 use super::requests;
+use crate::bucket::replica::Replica;
 use bytes::Bytes;
 use cluster::members::{Message, Profile, View};
 use kernel::telemetry::refusal::Requester;
@@ -81,8 +82,31 @@ struct Task(JoinHandle<()>);
 /// Closes a link and reports the link's end, also if the link's task is aborted.
 struct Closer<'a>(&'a Link, Option<&'a dyn LinkHandler>);
 
+/// The source of incoming links.
+pub enum ClusterPort {
+    Own(TcpListener),
+    /// The replicated store listens before the node joins, and passes on the connections that are not its own.
+    Shared(Arc<Replica>),
+}
+
+impl ClusterPort {
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            ClusterPort::Own(listener) => listener.local_addr(),
+            ClusterPort::Shared(replica) => Ok(replica.bound),
+        }
+    }
+
+    async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        match self {
+            ClusterPort::Own(listener) => listener.accept().await,
+            ClusterPort::Shared(replica) => replica.accept().await,
+        }
+    }
+}
+
 impl Mesh {
-    pub fn start(wiring: Wiring, listener: TcpListener) -> Arc<Mesh> {
+    pub fn start(wiring: Wiring, listener: ClusterPort) -> Arc<Mesh> {
         let mesh =
             Arc::new(Mesh { wiring, peers: Mutex::default(), peer_added: Notify::new(), turns: Mutex::default() });
         tokio::spawn(mesh.clone().accept(listener));
@@ -158,7 +182,7 @@ impl Mesh {
         }
     }
 
-    async fn accept(self: Arc<Mesh>, listener: TcpListener) {
+    async fn accept(self: Arc<Mesh>, listener: ClusterPort) {
         let mut handshakes = VecDeque::<Task>::new();
         loop {
             let Ok((socket, address)) = listener.accept().await else {

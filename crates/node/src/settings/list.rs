@@ -19,7 +19,8 @@ contract::declare_settings! {
         Some(("storage", "MODE")),
         "Storage backend. local = files in data_dir, by default synced before each acknowledgement; tiered = the \
          same, with old segments and a backup in bucket.url; bucket = objects in bucket.url, shared by any number of \
-         nodes; memory = all data is lost on exit.";
+         nodes; replicated = the disks of cluster.peers, and the default with that setting; \
+         memory = all data is lost on exit.";
     shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 1024 }, "auto", Some(("shards", "N")),
         "Number of shards, each with its own write-ahead log. A larger number grows a data directory, and `polylog \
          shard add` grows a cluster. \
@@ -161,6 +162,11 @@ contract::declare_settings! {
         "This machine's size in percent of a standard node. Twice the capacity gets twice the load.";
     cluster_name: String = "cluster.name", Kind::Text, "", None,
         "The first node stores this name in the bucket, and only nodes with the same name can join.";
+    cluster_peers: String = "cluster.peers", Kind::Text, "", Some(("peers", "HOSTS")),
+        "The three or five machines that replicate the data, each as host or host:port, with commas between them. \
+         cluster.bind then defaults to their port on all addresses, usually 7071.";
+    cluster_join_token_file: String = "cluster.join_token_file", Kind::Text, "", Some(("join-token-file", "FILE")),
+        "File with the secret that the nodes of cluster.peers share. Whoever has it can read and change all data.";
     cluster_bind: SocketAddr = "cluster.bind", Kind::Address, "127.0.0.1:0", Some(("cluster", "ADDR")),
         "Address at which the other nodes of the bucket connect, always with mutual TLS. The default serves only \
          nodes on this machine.";

@@ -10,6 +10,7 @@ pub mod file;
 mod list;
 mod log_stores;
 mod mode;
+mod peers;
 pub mod show;
 mod tables;
 
@@ -265,6 +266,8 @@ pub fn load(heads: Heads, sources: &Sources<'_>) -> Result<Loaded, SettingsError
         let value = read(setting, text, || format!("--{flag}"))?;
         values.insert(setting.name, (value, Source::Flag));
     }
+
+    peers::derive_defaults(&mut values).map_err(|why| SettingsError { place: "cluster.peers".to_owned(), why })?;
 
     let path = sources.file.map(|(path, _)| path);
     let sources = values.iter().map(|(name, (_, source))| (*name, source.clone())).collect();

@@ -13,14 +13,17 @@ pub enum StorageMode {
     Tiered,
     /// Everything lies in a bucket, which any number of nodes share.
     Bucket,
+    /// Everything lies on the disks of three or five nodes, which together act as a bucket.
+    Replicated,
     /// Nothing outlasts the process.
     Memory,
 }
 
 impl StorageMode {
-    const ALL: [StorageMode; 4] = [StorageMode::Local, StorageMode::Tiered, StorageMode::Bucket, StorageMode::Memory];
+    const ALL: [StorageMode; 5] =
+        [StorageMode::Local, StorageMode::Tiered, StorageMode::Bucket, StorageMode::Replicated, StorageMode::Memory];
     /// The names in the order of the variants.
-    pub const NAMES: &[&str] = &["local", "tiered", "bucket", "memory"];
+    pub const NAMES: &[&str] = &["local", "tiered", "bucket", "replicated", "memory"];
 
     /// The name in settings and in the APIs.
     pub fn name(self) -> &'static str {

@@ -6,6 +6,7 @@ use super::settings::{SettingFlags, show_flags};
 use clap::{Args, Subcommand};
 use cli::outcome::CommandError;
 use cli::{Column, Table};
+use node::bucket::replica;
 use ops::text::bytes;
 use repair::backup::{self, BackupStore, Destination, Folder, Origin, Progress, Target};
 use repair::restore::{self, RestorePlan};
@@ -188,7 +189,16 @@ impl Restore {
         let open = |url: &String| {
             Store::open(&s3::Options { url: url.clone(), log_url: String::new(), ..settings.store_options() })
         };
-        let cluster = self.to.as_ref().map(open).transpose().map_err(CommandError::usage)?;
+        let cluster = match &self.to {
+            Some(url) => Some(open(url)),
+            None if settings.cluster_peers.is_empty() => None,
+            // Opening would take a member out of its cluster, before the restore refuses a store with data.
+            None if std::fs::read_dir(&settings.data_dir).is_ok_and(|mut entries| entries.next().is_some()) => {
+                Some(Err(format!("{} is not empty. Restore into an empty directory", settings.data_dir.display())))
+            }
+            None => Some(replica::open_as_sole_voter(&settings, &settings.data_dir)),
+        };
+        let cluster = cluster.transpose().map_err(CommandError::usage)?;
         let destination = match &cluster {
             Some(store) => Destination::Cluster(store, key_place(&settings)?),
             None => Destination::Directory(&settings.data_dir),

@@ -8,6 +8,7 @@ use super::{exit_with, print};
 use crate::heads::HEADS;
 use clap::{Args, Subcommand};
 use cli::outcome::CommandError;
+use node::bucket::replica;
 use node::settings::{self, Settings};
 use repair::{CannotRun, KeyPlace, fsck, fsck_bucket, inspect, salvage};
 use s3::Store;
@@ -68,6 +69,11 @@ pub struct Format {
     json: bool,
 }
 
+/// Names a running replicated cluster in the place of a bucket, as in `peers://a,b,c`.
+const PEERS_SCHEME: &str = "peers://";
+const LAST_REPLICA: &str = "A salvage makes this replica the first node of a new cluster. Whatever the other nodes \
+    acknowledged without this node is lost, and no report can list it.";
+
 impl Command {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
@@ -76,6 +82,11 @@ impl Command {
                     Some(url) => {
                         let (store, settings) = open_bucket(url, flags)?;
                         fsck_bucket::run(&store, key_place(&settings)?, &outer_keys(flags)?, coordinators)
+                    }
+                    None if replica::is_in(dir) => {
+                        return Err(CommandError::usage(
+                            "this directory is one replica. Check the running cluster: polylog fsck peers://a,b,c",
+                        ));
                     }
                     None => fsck::run(dir, &outer_keys(flags)?, coordinators),
                 };
@@ -88,6 +99,19 @@ impl Command {
             }
             Command::Salvage { dir, out, accept_loss, format, flags } => {
                 let report = match (url_of(dir), out) {
+                    (None, None) if replica::is_in(dir) && *accept_loss => {
+                        let settings = flags.load()?.settings;
+                        let key = key_place(&settings)?;
+                        let keys = outer_keys(flags)?;
+                        let store = replica::open_as_sole_voter(&settings, dir).map_err(CommandError::usage)?;
+                        eprintln!("{LAST_REPLICA} Start this node, and its peers with empty directories.");
+                        salvage::cluster::run(&store, key, &keys, *accept_loss, coordinators)
+                    }
+                    (None, _) if replica::is_in(dir) => {
+                        return Err(CommandError::usage(format!(
+                            "{LAST_REPLICA} If the majority is gone for good, use --accept-loss, without --out"
+                        )));
+                    }
                     (None, Some(out)) => salvage::run(dir, out, &outer_keys(flags)?, coordinators),
                     (Some(url), None) => {
                         let (store, settings) = open_bucket(url, flags)?;
@@ -130,7 +154,7 @@ pub(super) fn coordinators() -> Vec<Box<dyn kernel::api::coordinator::Coordinato
 }
 
 fn url_of(place: &Path) -> Option<&str> {
-    place.to_str().filter(|place| place.starts_with("s3://"))
+    place.to_str().filter(|place| place.starts_with("s3://") || place.starts_with(PEERS_SCHEME))
 }
 
 pub(super) fn key_place(settings: &Settings) -> Result<KeyPlace, CommandError> {
@@ -147,6 +171,9 @@ pub(super) fn outer_keys(flags: &SettingFlags) -> Result<OuterKeys, CommandError
 
 pub(super) fn open_bucket(url: &str, flags: &SettingFlags) -> Result<(Store, Settings), CommandError> {
     let mut settings = flags.load()?.settings;
+    if let Some(peers) = url.strip_prefix(PEERS_SCHEME) {
+        return Ok((replica::connect(&settings, peers).map_err(CommandError::usage)?, settings));
+    }
     settings.bucket_url = url.to_owned();
     Ok((Store::open(&settings.store_options()).map_err(CommandError::usage)?, settings))
 }

@@ -80,7 +80,9 @@ pub fn share(
     let proxies = loaded.listeners.iter().map(|listener| &listener.proxies).chain([&loaded.http_proxies; 3]);
     let proxied_count = proxies.filter(|proxies| !proxies.networks.is_empty()).count();
     // A flood of clients must not take the sockets that the log needs.
-    let store_count = u64::from(!settings.bucket_url.is_empty()) + loaded.log_addresses.len() as u64;
+    let store_count = u64::from(!settings.bucket_url.is_empty())
+        + u64::from(!settings.cluster_peers.is_empty())
+        + loaded.log_addresses.len() as u64;
     let other_files = OTHER_FILES + store_count * Store::connections_max();
     let spare_files = (admission::SPARE_COUNT + linger::SOCKETS_MAX + proxied_count * proxy::WAITING_MAX) as u64;
     let egress_files = (open_files_max / 16).min(node::egress::SOCKETS_MAX as u64);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The steps that `storage = "bucket"` adds to a node's start and stop.
+//! The steps that a cluster adds to a node's start and stop.
 //!
 //! ```text
 //! start: listeners bound -> join -> catalogs arrive -> first users exist -> listeners accept
@@ -56,7 +56,9 @@ impl Member {
         let constants = Arc::new(constants);
         node.runtime.spawn(constants.clone().keep(node.clone()));
         node.health.starting("joining the cluster");
-        store.report_to(&node.metrics);
+        if let Some(bucket) = node.replica.get().map_or(Some(store), |replica| replica.bucket.as_ref()) {
+            bucket.report_to(&node.metrics);
+        }
         let resources = Resources {
             store: store.clone(),
             log_stores: LogStores::start(
@@ -87,6 +89,10 @@ impl Member {
         let (host, events) = Host::new(node.clone(), resources);
         let peers =
             Peers::start(node, host.clone(), events, store, loaded, &storage.cluster_id, listeners, http).await?;
+        if let Some(replica) = node.replica.get() {
+            replica.store.set_node_id(peers.node_id().0);
+            node.runtime.spawn(host.clone().watch_replica(replica.clone(), storage.is_disk_short()));
+        }
         node.runtime.spawn(node::bucket::backup::run(host.clone()));
         Ok(Some(Member { node: node.clone(), host, constants, peers }))
     }
@@ -127,11 +133,27 @@ impl Member {
     }
 }
 
+/// Runs a step of the stop that writes. The last nodes of a replicated cluster have no majority, and skip the step.
+pub async fn while_store_answers(node: &Node, step: impl Future<Output = ()>) {
+    let outage = async {
+        while node.replica.get().is_none_or(|replica| !replica.store.status().lacks_majority()) {
+            sleep(START_POLL).await;
+        }
+    };
+    tokio::select! {
+        () = step => {}
+        () = outage => {}
+    }
+}
+
 impl Drop for Member {
     fn drop(&mut self) {
         // After a fatal error, a quick exit lets the other nodes take over soonest.
         if !self.node.failure.happened() {
-            self.node.runtime.block_on(self.leave());
+            self.node.runtime.block_on(while_store_answers(&self.node, self.leave()));
+            if let Some(replica) = self.node.replica.get() {
+                replica.store.stop();
+            }
         }
     }
 }

@@ -23,6 +23,7 @@ use member::Member;
 use node::access::logins::Logins;
 use node::access::{first_users, jwks};
 use node::bucket::constants::Constants;
+use node::bucket::replica::{self, Replica};
 use node::bucket::tiering::{self, Tiering};
 use node::budget;
 use node::net::listener::local_address;
@@ -48,6 +49,7 @@ use s3::Store;
 use secrets::keys::Keyring;
 use secrets::operator_token;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use stop::Signals;
@@ -70,7 +72,13 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     node::egress::check_authorities(&settings.egress_ca_file)?;
     let mut parts = parts(loaded, &runtime, notify.clone())?;
 
-    let (mut storage, limits) = open_storage(loaded, parts.schemas.clone())?;
+    let replica = (settings.storage == StorageMode::Replicated).then(|| Replica::start(settings)).transpose()?;
+    if let Some(replica) = &replica
+        && runtime.block_on(wait_for_majority(replica, loaded, &parts, &mut signals))?.is_break()
+    {
+        return Ok(0);
+    }
+    let (mut storage, limits) = open_storage(loaded, parts.schemas.clone(), replica.clone())?;
     parts.encryption = storage.encryption.clone();
     let memory = Budget::new("memory.session_bytes_max", limits.session_bytes_max as usize);
     let mut info = node_info(settings, &storage, &runtime);
@@ -94,6 +102,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let (logins, constants) = open_logins(settings, &storage)?;
     let recovered = storage.recover(&parts.health, parts.clock)?;
     let node = Node::new(parts, upgrade_of(settings, &storage)?, logins, recovered.shards);
+    if let Some(replica) = replica {
+        node.replica.get_or_init(|| replica);
+    }
     if let Some(plan) = tiering {
         runtime.block_on(Tiering::start(&node, plan))?;
     }
@@ -161,6 +172,25 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     Ok(code)
 }
 
+/// The full HTTP server needs the cluster's identity, which only a majority can tell. Until then, a small server says
+/// why the node waits. Breaks after a signal.
+async fn wait_for_majority(
+    replica: &Replica,
+    loaded: &Loaded,
+    parts: &Parts,
+    signals: &mut Signals,
+) -> Result<ControlFlow<()>, String> {
+    let tell = |reason: &str| {
+        tracing::info!(reason, "waiting for the peers");
+        parts.health.starting(reason);
+    };
+    tokio::select! {
+        waited = replica.wait_for_majority(tell) => waited.map(ControlFlow::Continue),
+        served = admin_http::serve_health_only(loaded, parts.health.clone()) => served.map(ControlFlow::Break),
+        _ = signals.received() => Ok(ControlFlow::Break(())),
+    }
+}
+
 fn listen_with_tls(server: &Server, loaded: &Loaded) -> Result<Option<(SocketAddr, Offered)>, String> {
     let offer = Offer::new(loaded.https.as_ref().map(|(_, files)| files), false)?;
     let Some(((address, _), offer)) = loaded.https.as_ref().zip(offer) else { return Ok(None) };
@@ -204,7 +234,11 @@ fn parts(loaded: &Loaded, runtime: &Runtime, notify: Arc<Notify>) -> Result<Part
 }
 
 /// Derives the memory budgets from the machine's memory limit, and locks the data directory.
-fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage, Limits), String> {
+fn open_storage(
+    loaded: &Loaded,
+    validator: Arc<SchemaCache>,
+    replica: Option<Arc<Replica>>,
+) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
     let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
     settings.check_key_places()?;
@@ -233,14 +267,18 @@ fn open_storage(loaded: &Loaded, validator: Arc<SchemaCache>) -> Result<(Storage
         versions: upgrade::own_versions(settings),
         values: loaded.values.clone(),
     };
-    if !settings.bucket_url.is_empty() && !settings.storage.uses_bucket() {
+    if !settings.bucket_url.is_empty() && !settings.storage.uses_bucket() && replica.is_none() {
         tracing::warn!("no data reaches bucket.url: set --storage to tiered or bucket");
     }
     if !loaded.log_addresses.is_empty() && settings.storage != StorageMode::Bucket {
         tracing::warn!("no data reaches bucket.log_url: only storage = bucket uses log stores");
     }
-    let storage = match settings.storage {
-        StorageMode::Bucket => Storage::open_bucket(&wanted, Store::open(&settings.store_options())?)?,
+    if replica.is_none() && settings.storage.uses_directory() {
+        replica::check_absent(&settings.data_dir)?;
+    }
+    let storage = match (replica, settings.storage) {
+        (Some(replica), _) => Storage::open_bucket(&wanted, replica::as_bucket(replica.store.clone(), settings)?)?,
+        (None, StorageMode::Bucket) => Storage::open_bucket(&wanted, Store::open(&settings.store_options())?)?,
         _ => Storage::open(&wanted)?,
     };
     let limits = Limits { tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()), ..limits };

@@ -63,13 +63,16 @@ impl Report {
         let kept = match self.storage {
             StorageMode::Memory => "in memory only: all data is lost on exit".to_owned(),
             StorageMode::Bucket => format!("{} (in the bucket before anything is acknowledged)", settings.bucket_url),
+            StorageMode::Replicated => {
+                format!("{} (on a majority of the peers before anything is acknowledged)", settings.data_dir.display())
+            }
             _ => format!("{} (by default, synced before each acknowledgement)", settings.data_dir.display()),
         };
         let mut rows = vec![("data", kept)];
         if self.storage == StorageMode::Tiered {
             rows.push(("bucket", format!("{} (old segments and a backup)", settings.bucket_url)));
         }
-        if self.storage == StorageMode::Bucket {
+        if matches!(self.storage, StorageMode::Bucket | StorageMode::Replicated) {
             rows.push(("node", format!("{} (`polylog node list` shows the nodes and their shards)", self.node_id)));
         }
         for listening in &self.protocols {

@@ -6,7 +6,7 @@
 //! A stop that runs out of time loses nothing, because the next start replays the log.
 //! After a failure: give the error answers a moment to leave, and exit with 70.
 
-use super::member::Member;
+use super::member::{Member, while_store_answers};
 use super::threads::Threads;
 use kernel::Shard;
 use model::nodes::NodeTable;
@@ -52,7 +52,7 @@ pub fn wait(
             if let Some(member) = &member {
                 // The last node of a cluster can write nothing after its drain.
                 runtime.block_on(node::own_records::flush(node));
-                runtime.block_on(member.peers.drain());
+                runtime.block_on(while_store_answers(node, member.peers.drain()));
                 // A second signal ends the wait.
                 _ = runtime.block_on(signals.unless_stopped(node, outlast_routes(node, loaded)));
             }
@@ -108,10 +108,17 @@ impl Signals {
         }
     }
 
+    /// Waits for a signal, and returns its name.
+    pub async fn received(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+
     async fn or_failure(&mut self, node: &Node) -> Ending {
         tokio::select! {
-            _ = self.terminate.recv() => Ending::Asked("SIGTERM"),
-            _ = self.interrupt.recv() => Ending::Asked("SIGINT"),
+            signal = self.received() => Ending::Asked(signal),
             _why = node.failure.wait() => Ending::Failed,
         }
     }

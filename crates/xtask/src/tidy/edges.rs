@@ -21,6 +21,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("ops", &["model", "kernel", "contract", "service", "schemas", "sql-api"]),
     ("console", &["sql-api", "ops"]),
     ("secrets", &["model", "storage", "kernel", "contract", "ops"]),
+    ("replicated", &["model", "storage", "secrets", "tls-config"]),
     ("s3", &["model", "storage", "ops", "secrets"]),
     (
         "node",
@@ -36,6 +37,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "ops",
             "secrets",
             "s3",
+            "replicated",
             "tls-config",
         ],
     ),

@@ -65,6 +65,10 @@ struct Limiter;
 
 impl<S: Subscriber> Layer<S> for Limiter {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        // The Raft library warns of each lost heartbeat. The replicated store reports the same trouble once.
+        if metadata.target().starts_with("openraft") {
+            return *LEVEL.lock() >= LevelFilter::DEBUG && *metadata.level() <= LevelFilter::INFO;
+        }
         // The metrics and the audit log get their events at every level.
         matches!(metadata.target(), refusal::TARGET | refusal::AUDIT_TARGET) || *metadata.level() <= *LEVEL.lock()
     }

@@ -18,6 +18,7 @@ mod logins;
 mod message_sizes;
 mod owners;
 mod quotas;
+mod replicated;
 pub mod rights;
 mod rollbacks;
 mod samples;

@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Puts the replicated store in the bucket's place: its settings and its health.
+//!
+//! Must not know: how the store replicates. Owners, membership and routing see only a [`Store`].
+
+use crate::budget;
+use crate::net::listener::listen;
+use crate::settings::Settings;
+use replicated::{Bucket, JoinToken, MemberOptions, MemberStatus, Options, ReplicatedStore};
+use s3::{Engine, Store};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+use storage::bucket::owner::Tuning;
+use storage::bucket::store::{Outcome, Request};
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, mpsc};
+
+/// The store's folder in the data directory.
+const FOLDER: &str = "replica";
+/// The store closes further connections that wait for the brokers' mesh, and their callers dial again.
+const WAITING_LINKS_MAX: usize = 128;
+pub(super) const STATUS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// This node's part of the replicated store.
+pub struct Replica {
+    pub store: Arc<ReplicatedStore>,
+    /// The bucket that takes the segments.
+    pub bucket: Option<Store>,
+    /// The cluster port, which the store shares with the brokers' mesh.
+    pub bound: SocketAddr,
+    links: Mutex<mpsc::Receiver<(TcpStream, SocketAddr)>>,
+}
+
+/// True if the data directory belongs to a replicated cluster.
+pub fn is_in(data_dir: &Path) -> bool {
+    data_dir.join(FOLDER).exists()
+}
+
+/// The store of the running cluster at `peers`, for a command such as `backup`.
+///
+/// # Errors
+/// The text names the wrong setting.
+pub fn connect(settings: &Settings, peers: &str) -> Result<Store, String> {
+    as_bucket(ReplicatedStore::connect(options(settings, peers, open_bucket(settings)?)?)?.into(), settings)
+}
+
+/// See [`ReplicatedStore::open_as_sole_voter`].
+pub fn open_as_sole_voter(settings: &Settings, data_dir: &Path) -> Result<Store, String> {
+    let bucket = open_bucket(settings)?.map(for_segments);
+    as_bucket(ReplicatedStore::open_as_sole_voter(&data_dir.join(FOLDER), bucket)?.into(), settings)
+}
+
+/// See [`Store::with_engine`].
+pub fn as_bucket(store: Arc<ReplicatedStore>, settings: &Settings) -> Result<Store, String> {
+    Store::with_engine(Arc::new(Adapter(store)), &settings.cluster_name)
+}
+
+/// Refuses a directory that holds a replica, because every other storage mode would start without that data.
+pub fn check_absent(data_dir: &Path) -> Result<(), String> {
+    if is_in(data_dir) {
+        let dir = data_dir.display();
+        return Err(format!("data directory {dir} belongs to a replicated cluster. Start with that cluster's --peers"));
+    }
+    Ok(())
+}
+
+/// A put takes a millisecond here, and a read as little.
+pub(super) fn tuning() -> Tuning {
+    Tuning {
+        // All shards share one Raft log, so a large object delays the acknowledgements of the other shards.
+        object_bytes_max: 512 << 10,
+        // With the bucket's count, one synchronous sender would cause two tiny segments a second.
+        spill_objects: 4_096,
+        ..Tuning::default()
+    }
+}
+
+impl Replica {
+    /// Opens the cluster port and the directory. Blocks, but does not wait for the other nodes.
+    ///
+    /// # Errors
+    /// A setting is missing, the port is in use, or the directory holds the data of another storage mode.
+    pub fn start(settings: &Settings) -> Result<Arc<Replica>, String> {
+        if settings.cluster_peers.is_empty() {
+            return Err("storage = replicated needs the machines, such as --peers a,b,c".to_owned());
+        }
+        if settings.data_dir.join(storage::disk::FileName::Identity.to_string()).exists() {
+            return Err(format!(
+                "data directory {} holds the data of a single node, which the cluster would not see. Choose an empty \
+                 data_dir, and bring the data over with `polylog link`",
+                settings.data_dir.display()
+            ));
+        }
+        let bucket = open_bucket(settings)?;
+        let options = options(settings, &settings.cluster_peers, bucket.clone())?;
+        let unbound = |error| format!("cannot listen on {} for other nodes: {error}", settings.cluster_bind);
+        let listener = listen(settings.cluster_bind).and_then(|listener| listener.into_std()).map_err(unbound)?;
+        let bound = listener.local_addr().map_err(unbound)?;
+        let (other_connections, links) = mpsc::channel(WAITING_LINKS_MAX);
+        let own = MemberOptions {
+            path: settings.data_dir.join(FOLDER),
+            listener,
+            other_connections,
+            log_bytes_max: budget::raft_log_bytes_max(&budget::divide(settings).limits),
+            scrub_pause: Duration::from_millis(settings.inventory_check_ms),
+        };
+        Ok(Arc::new(Replica {
+            store: ReplicatedStore::start(options, own)?.into(),
+            bucket,
+            bound,
+            links: links.into(),
+        }))
+    }
+
+    /// Returns once the store takes writes. Meanwhile, `tell` gets each new reason to wait.
+    ///
+    /// # Errors
+    /// Waiting cannot help.
+    pub async fn wait_for_majority(&self, tell: impl Fn(&str)) -> Result<(), String> {
+        let mut told = String::new();
+        loop {
+            tokio::time::sleep(STATUS_INTERVAL).await;
+            let Some(reason) = self.store.reason_to_wait()? else { return Ok(()) };
+            if reason != told {
+                tell(&reason);
+                told = reason;
+            }
+        }
+    }
+
+    /// The next connection to the cluster port that is meant for the brokers' mesh.
+    pub(crate) async fn accept(&self) -> io::Result<(tokio::net::TcpStream, SocketAddr)> {
+        let (socket, address) = self.links.lock().await.recv().await.ok_or(io::ErrorKind::NotConnected)?;
+        Ok((tokio::net::TcpStream::from_std(socket)?, address))
+    }
+
+    /// The address among the peers at which this node answers.
+    pub(crate) fn own_address(&self) -> Option<String> {
+        self.store.status().members.into_iter().find(|member| member.is_local).map(|member| member.address)
+    }
+
+    /// Names the members that are not sound, and says whether the cluster would survive one more loss.
+    pub fn problem(&self) -> Option<String> {
+        let status = self.store.status();
+        let describe = |member: &MemberStatus| {
+            let fault = match (&member.unreachable, member.disk, member.unavailable_bytes) {
+                (Some(why), ..) => why,
+                (_, Some(disk), _) if disk.is_full => "its disk is full",
+                (_, _, Some(1..)) => "it lacks files that no reachable member has",
+                _ if !member.is_in_sync || !member.role.votes() => "it is catching up",
+                _ => return None,
+            };
+            Some(format!("{}: {fault}", member.address))
+        };
+        let mut faults: Vec<_> = status.members.iter().filter_map(describe).collect();
+        if status.failure_tolerance.is_none_or(|count| count == 0) {
+            faults.insert(0, "the cluster may not survive the loss of another machine".to_owned());
+        }
+        faults.extend(status.bucket_problem.map(|why| format!("segments cannot move to the bucket: {why}")));
+        (!faults.is_empty()).then(|| faults.join("; "))
+    }
+}
+
+fn options(settings: &Settings, peers: &str, bucket: Option<Store>) -> Result<Options, String> {
+    if settings.cluster_join_token_file.is_empty() {
+        return Err("a replicated cluster needs its secret: add --join-token-file FILE".to_owned());
+    }
+    Ok(Options {
+        peers: replicated::parse_peers(peers)?,
+        token: JoinToken::read(settings.cluster_join_token_file.as_ref())?,
+        bucket: bucket.map(for_segments),
+    })
+}
+
+fn open_bucket(settings: &Settings) -> Result<Option<Store>, String> {
+    let options = s3::Options { log_url: String::new(), ..settings.store_options() };
+    (!settings.bucket_url.is_empty()).then(|| Store::open(&options)).transpose()
+}
+
+fn for_segments(store: Store) -> Bucket {
+    let url = store.to_string();
+    Bucket {
+        url,
+        execute: Arc::new(move |request| {
+            let store = store.clone();
+            Box::pin(async move { store.ask(request, 0).await })
+        }),
+    }
+}
+
+/// Keeps the store and the S3 client from knowing each other.
+struct Adapter(Arc<ReplicatedStore>);
+
+impl Engine for Adapter {
+    fn threads(&self) -> &Handle {
+        self.0.threads()
+    }
+
+    fn execute(&self, request: Request) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
+        self.0.execute(request)
+    }
+}
+
+impl fmt::Display for Adapter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the replicated store")
+    }
+}

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Three real nodes with `--peers`: a lost machine, a lost majority, a backup, and the operator's mistakes.
+
+use crate::support::kafka_client::Client;
+use crate::support::process::{Node, TestDir, polylog, refused, serve, until};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+struct Machines {
+    dir: TestDir,
+    /// Three cluster ports, and one port for HTTP.
+    addresses: [SocketAddr; 4],
+}
+
+impl Machines {
+    fn new() -> Machines {
+        // On an address of its own, no other test takes the port of a stopped node.
+        let [a, b] = secrets::random::bytes();
+        let ports = [(); 4].map(|()| TcpListener::bind((Ipv4Addr::new(127, a | 1, b, 1), 0)).unwrap());
+        let dir = TestDir::new();
+        std::fs::write(dir.path().join("token"), "the token of this test").unwrap();
+        Machines { dir, addresses: ports.map(|port| port.local_addr().unwrap()) }
+    }
+
+    fn peers(&self) -> String {
+        self.addresses.map(|address| address.to_string())[..3].join(",")
+    }
+
+    fn data(&self, node: usize) -> PathBuf {
+        self.dir.path().join(node.to_string())
+    }
+
+    fn command(&self, node: usize) -> Command {
+        let mut command = serve(&self.data(node));
+        command.args(["--peers", &self.peers(), "--cluster", &self.addresses[node].to_string()]);
+        command.current_dir(self.dir.path()).args(["--join-token-file", "token"]);
+        command.envs([("POLYLOG_MEMORY_BYTES_MAX", "512MiB"), ("POLYLOG_CLUSTER_BALANCE_DELAY_MS", "0")]);
+        command
+    }
+
+    fn start_all(&self) -> [Node; 3] {
+        let spawn = |node| self.command(node).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let nodes = [0, 1, 2].map(spawn).map(Node::attach);
+        nodes.iter().for_each(|node| wait_for_health(node, 200, "ready"));
+        nodes
+    }
+
+    fn wipe(&self, node: usize) {
+        std::fs::remove_dir_all(self.data(node)).unwrap();
+    }
+
+    /// Returns the exit code with all output.
+    fn run(&self, line: &str) -> (i32, String) {
+        let line = format!("{line} --join-token-file token").replace("PEERS", &self.peers());
+        let output = polylog().current_dir(self.dir.path()).args(line.split(' ')).output().unwrap();
+        let (code, messages) = refused(&output);
+        (code, messages + &String::from_utf8_lossy(&output.stdout))
+    }
+
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, words: &str) {
+        let found = self.run(line);
+        assert!(found.0 == code && found.1.contains(words), "{line}: {found:?}");
+    }
+}
+
+#[track_caller]
+fn wait_for_health(node: &Node, status: u16, words: &str) {
+    until(|| matches!(node.get("/readyz"), (found, text) if found == status && text.starts_with(words)));
+}
+
+/// A take-over may repeat a record of this client, which is not idempotent.
+fn records(node: &Node) -> Vec<bytes::Bytes> {
+    let mut records = Client::connect(node.kafka).fetch_all("kept", 0);
+    records.dedup();
+    records
+}
+
+#[test]
+fn three_machines_survive_one_loss_and_return_from_the_last_disk_or_a_backup() {
+    let machines = Machines::new();
+    let [mut a, mut b, mut c] = machines.start_all();
+    Client::connect(a.kafka).make_topic("kept");
+    Client::connect(a.kafka).produce("kept", &[b"first"]);
+    machines.expect("backup peers://PEERS --to saved", 0, "");
+    a.kill();
+    machines.wipe(0);
+    wait_for_health(&b, 200, "degraded: the cluster may not survive the loss of another machine");
+    Client::connect(b.kafka).produce("kept", &[b"second"]);
+    let mut a = Node::from(machines.command(0));
+    wait_for_health(&a, 200, "ready");
+    assert_eq!(records(&a), ["first", "second"]);
+
+    b.kill();
+    c.kill();
+    wait_for_health(&a, 503, "waiting: no majority: this node reaches 1 of 3 voters");
+    assert_eq!(a.terminate(), 0);
+    machines.expect("serve --data-dir 0", 1, "belongs to a replicated cluster");
+    machines.expect("salvage 0", 2, "is lost");
+    let (_, report) = machines.run("salvage 0 --accept-loss");
+    assert!(report.contains("Start this node"), "{report}");
+    [1, 2].into_iter().for_each(|node| machines.wipe(node));
+    assert_eq!(records(&machines.start_all()[2]), ["first", "second"]);
+
+    let restore = "restore saved --data-dir 1 --peers PEERS --cluster 127.0.0.1:1";
+    machines.expect(restore, 2, "is not empty");
+    (0..3).for_each(|node| machines.wipe(node));
+    machines.expect(restore, 0, "");
+    assert_eq!(records(&machines.start_all()[0]), ["first"]);
+}
+
+#[test]
+fn a_start_that_cannot_work_says_why() {
+    let machines = Machines::new();
+    machines.expect("serve --peers a,b", 2, "three or five different machines");
+    machines.expect("serve --peers a,b,c --storage local", 2, "only storage = replicated uses peers");
+    machines.expect("serve --peers a:1,b:2,c:3", 2, "--cluster ADDR");
+    drop(Node::start(&machines.data(0)));
+    machines.expect("serve --peers a,b,c --data-dir 0", 1, "holds the data of a single node");
+
+    let [_, own, _, http] = machines.addresses;
+    let line = format!("serve --peers {} --join-token-file token --cluster {own} --http {http}", machines.peers());
+    let mut lonely = polylog().current_dir(machines.dir.path()).args(line.split(' ')).spawn().unwrap();
+    until(|| {
+        rig::http::fetch(Some(http), "GET /readyz", "").is_err_and(|why| why.to_string().contains("all of its peers"))
+    });
+    rig::http::fetch(Some(http), "GET /healthz", "").unwrap();
+    crate::support::process::signal(lonely.id(), "-TERM");
+    assert!(lonely.wait().unwrap().success());
+}

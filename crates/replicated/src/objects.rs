@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries out the six requests of a bucket.
+//!
+//! Owns: which objects are files, and where a reader looks for a chunk.
+//! Invariants:
+//! - A file gets its name only after a majority of the voters has synced each chunk.
+//! - A read returns verified bytes. A named file counts as missing only if every place has denied having it.
+
+use crate::client::{Client, unexpected};
+use crate::disk::chunks::{self, ChunkId, Extent};
+use crate::net::message::{CallError, MemberCall, Response};
+use crate::net::pool::Lane;
+use crate::raft::{Address, MemberId, Membership, has_majority};
+use crate::state::{Applied, Command, File, Found, GroupId, PutMode, Query, UploadId};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use storage::bucket::names::{self, Name};
+use storage::bucket::store::{Answer, Outcome, Request, Span, StoreError, UploadStep};
+
+/// A log object up to this size is one Raft entry, so that an acknowledgement costs one round trip and one sync.
+const LOG_OBJECT_BYTES_MAX: u64 = 3 << 20;
+/// Other small objects stay in the memory of every member for as long as they exist.
+const OTHER_OBJECT_BYTES_MAX: u64 = 64 << 10;
+
+/// The folder of a group's chunks in the bucket. A salvaged copy of a cluster writes and deletes only in its own.
+pub fn bucket_folder(group: GroupId) -> String {
+    format!("chunks/{group:016x}/")
+}
+
+pub fn bucket_key(group: GroupId, chunk: ChunkId) -> String {
+    format!("{}{chunk}", bucket_folder(group))
+}
+
+impl Client {
+    pub async fn execute(self: &Arc<Self>, request: Request) -> Outcome {
+        match request {
+            Request::Create { key, parts } => self.put(key, PutMode::IfAbsent, parts).await,
+            Request::Overwrite { key, parts } => self.put(key, PutMode::Overwrite, parts).await,
+            Request::Get { key, span } => self.get(key, span).await,
+            Request::List { prefix, after } => match self.read(Query::List { prefix, after }).await? {
+                Found::Listed(listed) => Ok(Answer::Listed(listed)),
+                _ => Err(unexpected()),
+            },
+            Request::Delete { keys } => self.change(Command::Delete { keys }).await,
+            Request::Upload { key, step } => self.upload(key, step).await,
+        }
+    }
+
+    async fn change(&self, command: Command) -> Outcome {
+        Ok(match self.write(command).await? {
+            Applied::Done => Answer::Done,
+            Applied::Taken => Answer::Taken,
+            Applied::Begun(upload) => Answer::Receipt(upload.to_string()),
+            Applied::Outdated => Answer::Missing,
+        })
+    }
+
+    async fn put(self: &Arc<Self>, key: String, mode: PutMode, parts: Vec<Bytes>) -> Outcome {
+        let len = length(&parts);
+        let is_inline = match names::parse(&key) {
+            Some(Name::Blob(_)) => false,
+            Some(Name::Wal { .. }) => len <= LOG_OBJECT_BYTES_MAX,
+            Some(Name::Node(_) | Name::Claim { .. }) | None => len <= OTHER_OBJECT_BYTES_MAX,
+        };
+        if is_inline {
+            return self.change(Command::Put { key, mode, bytes: parts.concat().into() }).await;
+        }
+        let Applied::Begun(upload) = self.write(Command::Begin).await? else { return Err(unexpected()) };
+        if let Err(error) = self.write_part(upload, 0, parts).await {
+            self.write(Command::Abort { upload }).await?;
+            return Err(error);
+        }
+        match self.change(Command::Finish { key, mode, upload, parts: [len].into() }).await? {
+            Answer::Missing => Err(StoreError::Unavailable("the voters changed during the put".to_owned())),
+            answer => Ok(answer),
+        }
+    }
+
+    /// The receipt of a part is its length.
+    async fn upload(self: &Arc<Self>, key: String, step: UploadStep) -> Outcome {
+        let number = |text: &String| text.parse().map_err(|_| StoreError::Refused(format!("{text:?} is no receipt")));
+        match step {
+            UploadStep::Begin => self.change(Command::Begin).await,
+            UploadStep::Part { upload, index, parts } => self.write_part(number(&upload)?, index, parts).await,
+            UploadStep::Finish { upload, receipts } => {
+                let parts = receipts.iter().map(number).collect::<Result<_, _>>()?;
+                self.change(Command::Finish { key, mode: PutMode::Overwrite, upload: number(&upload)?, parts }).await
+            }
+            UploadStep::Abort { upload } => self.change(Command::Abort { upload: number(&upload)? }).await,
+        }
+    }
+
+    async fn write_part(self: &Arc<Self>, upload: UploadId, part: u32, data: Vec<Bytes>) -> Outcome {
+        let Found::Upload(members) = self.read(Query::Upload(upload)).await? else { return Ok(Answer::Missing) };
+        let len = length(&data);
+        let mut data = VecDeque::from(data);
+        for whole in chunks::of_part(upload, part, len) {
+            self.write_chunk(&members.0, whole, whole.encode(&mut data)).await?;
+        }
+        Ok(Answer::Receipt(len.to_string()))
+    }
+
+    /// Returns once a majority has the chunk. The writes that have started go on.
+    async fn write_chunk(
+        self: &Arc<Self>,
+        members: &Membership,
+        whole: Extent,
+        stored: Bytes,
+    ) -> Result<(), StoreError> {
+        let mut writes = FuturesUnordered::new();
+        for (id, address) in members.nodes() {
+            let write = self.clone().write_copy(*id, address.clone(), MemberCall::WriteChunk(whole, stored.clone()));
+            writes.push(async move { write.await.map(|()| *id).map_err(|error| format!("{address}: {error}")) });
+        }
+        let mut written = BTreeSet::new();
+        let mut failures = Vec::new();
+        while !has_majority(members, |id| written.contains(&id)) {
+            match writes.next().await {
+                Some(Ok(id)) => _ = written.insert(id),
+                Some(Err(why)) => failures.push(why),
+                None => return Err(unavailable("no majority of the voters can store a file", &failures)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_copy(self: Arc<Self>, id: MemberId, address: Address, call: MemberCall) -> Result<(), CallError> {
+        let permit = self.chunk_writes(&address).acquire_owned().await;
+        let write = tokio::spawn(async move {
+            let _permit = permit;
+            self.call(id, &address, Lane::Chunks, call).await.map(drop)
+        });
+        write.await.map_err(|error| CallError::InDoubt(error.to_string()))?
+    }
+
+    async fn get(&self, key: String, span: Span) -> Outcome {
+        let query = Query::Object { key };
+        let found = self.read(query.clone()).await?;
+        match &found {
+            Found::Nothing => Ok(Answer::Missing),
+            Found::Inline(bytes) => {
+                let object_len = bytes.len() as u64;
+                let range = span.within(object_len);
+                Ok(Answer::Object { bytes: bytes.slice(range.start as usize..range.end as usize), object_len })
+            }
+            Found::File { file, members, bucket } => match self.read_file(file, span, &members.0, bucket).await? {
+                Some(bytes) => Ok(Answer::Object { bytes, object_len: file.len() }),
+                None if self.read(query).await? == found => Ok(Answer::Missing),
+                None => Err(StoreError::Unavailable("the object was replaced or moved during the read".to_owned())),
+            },
+            Found::Listed(_) | Found::Upload(_) | Found::Peers(_) => Err(unexpected()),
+        }
+    }
+
+    async fn read_file(
+        &self,
+        file: &File,
+        span: Span,
+        members: &Membership,
+        bucket: &str,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let range = span.within(file.len());
+        let mut data = Vec::with_capacity((range.end - range.start) as usize);
+        for (extent, wanted) in chunks::covering(file, range) {
+            let stored = match file.offloaded_by {
+                Some(group) => self.read_from_bucket(bucket, group, extent).await?,
+                None => self.read_from_members(members, extent).await?,
+            };
+            let Some(stored) = stored else { return Ok(None) };
+            chunks::copy_data(&stored, wanted, &mut data);
+        }
+        Ok(Some(data.into()))
+    }
+
+    /// Tries this node's disk, then the members that answer, then the others. `None`: no member has an intact copy.
+    pub async fn read_from_members(&self, members: &Membership, extent: Extent) -> Result<Option<Bytes>, StoreError> {
+        let reports = self.reports();
+        let mut sources: Vec<_> = members.nodes().collect();
+        sources.sort_by_key(|(id, address)| (self.own(**id).is_none(), !matches!(reports.get(*address), Some(Ok(_)))));
+        let mut failures = Vec::new();
+        for (id, address) in sources {
+            match self.call(*id, address, Lane::Chunks, MemberCall::ReadChunk(extent)).await {
+                Ok(Response::Chunk(Some(stored))) if extent.is_intact(&stored) => return Ok(Some(stored)),
+                Ok(Response::Chunk(None)) => {}
+                Ok(_) => failures.push(format!("{address}: the chunk arrived damaged")),
+                Err(error) => failures.push(format!("{address}: {error}")),
+            }
+        }
+        if failures.is_empty() { Ok(None) } else { Err(unavailable("no reachable member has the file", &failures)) }
+    }
+
+    async fn read_from_bucket(&self, url: &str, group: GroupId, extent: Extent) -> Result<Option<Bytes>, StoreError> {
+        let bucket = self.bucket.as_ref().filter(|bucket| bucket.url == url);
+        let bucket = bucket.ok_or_else(|| StoreError::Refused(lacks_bucket(url)))?;
+        let key = bucket_key(group, extent.chunk);
+        let span = Span::Range { at: extent.stored_at(), len: extent.stored_len() as u32 };
+        match (bucket.execute)(Request::Get { key: key.clone(), span }).await? {
+            Answer::Object { bytes, .. } if extent.is_intact(&bytes) => Ok(Some(bytes)),
+            Answer::Missing => Ok(None),
+            _ => Err(StoreError::Unavailable(format!("{url}/{key} fails its checksum"))),
+        }
+    }
+}
+
+pub fn lacks_bucket(url: &str) -> String {
+    format!("the cluster keeps its segments in {url}. Give every node --bucket {url}")
+}
+
+fn unavailable(what: &str, failures: &[String]) -> StoreError {
+    StoreError::Unavailable(format!("{what} ({})", failures.join("; ")))
+}
+
+fn length(parts: &[Bytes]) -> u64 {
+    parts.iter().map(|part| part.len() as u64).sum()
+}
