@@ -8,6 +8,7 @@ use kernel::auth::quotas::{Measure, Party};
 use kernel::shard::ShardStats;
 use node::Node;
 use node::process::machine;
+use node::settings::StorageMode;
 use ops::advisor::exposure::Setup;
 use ops::api::shapes::{
     Identity, ListenerShape, LoadShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape,
@@ -133,7 +134,10 @@ pub fn setup(pages: &Pages) -> Setup {
         listeners.filter_map(|listener| Some((listener.protocol.clone(), listener.address.parse().ok()?))).collect();
     plaintext.extend(pages.plain_http.lock().iter().map(|address| ("http".to_owned(), *address)));
     let log_stores = pages.metrics.log_stores.seen.lock().clone();
-    Setup { log_stores, plaintext, storage: pages.about.storage.name(), has_bucket: pages.about.storage.uses_bucket() }
+    let storage = pages.about.storage;
+    // The peers of a replicated cluster are its bucket.
+    let has_bucket = storage.uses_bucket() || storage == StorageMode::Replicated;
+    Setup { log_stores, plaintext, storage: storage.name(), has_bucket }
 }
 
 /// Bytes of batches in all shard mailboxes.

@@ -222,7 +222,7 @@ impl Client {
             };
             match &report {
                 Ok(report) => own = self.own(report.id),
-                Err(_) => self.pool.disconnect(&address),
+                Err(_) => self.pool.handle_missed_report(&address),
             }
             if let Some(node) = self.nodes.lock().get_mut(&address) {
                 node.report = report.map(|report| (report, asked_at));

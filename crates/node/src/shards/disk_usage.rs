@@ -13,8 +13,8 @@ use tokio::sync::Mutex;
 
 /// Lifetime of a cached result.
 const CACHE_AGE_MAX: Duration = Duration::from_secs(10);
-/// Directory levels below the data directory: kind, shard.
-const DEPTH_MAX: usize = 3;
+/// Directory levels below the data directory: the deepest folder is `replica/raft/wal/00`.
+const DEPTH_MAX: usize = 5;
 /// The unit of `st_blocks`, regardless of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
 

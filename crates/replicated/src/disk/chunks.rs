@@ -15,7 +15,6 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::crc::crc32c_of;
 use parking_lot::Mutex;
-use secrets::private_file;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -185,9 +184,7 @@ impl Chunks {
         if !whole.is_intact(stored) {
             return Err(io::Error::other(format!("the chunk {} arrived damaged", whole.chunk)));
         }
-        let path = self.path_of(whole.chunk);
-        // A draft that cannot be removed now goes at the next start.
-        private_file::write(&path, stored, true).inspect_err(|_| _ = fs::remove_file(path.with_extension("new")))?;
+        super::replace_file(&self.path_of(whole.chunk), stored)?;
         self.stored.lock().insert(whole.chunk);
         self.damaged.lock().remove(&whole.chunk);
         self.has_changed.store(true, Relaxed);

@@ -8,6 +8,7 @@
 //! raft/snapshot    the index of all objects
 //! raft/refused     another member has shown that this log was once longer
 //! raft.refused/    the last log that was damaged or rolled back, for an operator to inspect
+//! former/          the log from before a salvage, and the chunks that this log did not know
 //! chunks/          the chunks of files
 //! reserve          allocated space, which a full disk gets back
 //! ```
@@ -134,6 +135,11 @@ impl Directory {
             }
             state.apply(entry);
         }
+        if state.applied.0.is_none() && (!self.chunks.is_empty() || self.path.join("raft.refused").try_exists()?) {
+            let why = "this replica has no log, so nothing names its files. If a rolled-back log was refused, move \
+                       `raft.refused` back to `raft`. Otherwise, use another replica or a backup";
+            return Err(OpenError::Damaged(why.to_owned()));
+        }
         let draft = self.path.join("raft.new");
         remove_directory(&draft)?;
         Log::create(&draft)?;
@@ -145,8 +151,9 @@ impl Directory {
         state.peers.clear();
         state.uploads.clear();
         // The new group will use the later log indexes for other uploads.
+        fs::create_dir_all(self.path.join("former"))?;
         for chunk in self.chunks.list().into_iter().filter(|chunk| chunk.upload > last.index) {
-            self.chunks.remove(chunk)?;
+            fs::rename(self.path.join(format!("chunks/{chunk}")), self.path.join(format!("former/{chunk}")))?;
         }
         sync_directory(&self.path.join("chunks"))?;
         Machine::open(&draft, log.clone())?.save(state, last.index).await?;
@@ -162,7 +169,10 @@ impl Directory {
 fn finish_salvage(path: &Path) -> Result<(), OpenError> {
     let salvaged = path.join("raft.salvaged");
     write_file(&path.join("group"), &Log::read_member_id(&salvaged)?)?;
-    remove_directory(&path.join("raft"))?;
+    if path.join("raft").try_exists()? {
+        remove_directory(&path.join("former/raft"))?;
+        fs::rename(path.join("raft"), path.join("former/raft"))?;
+    }
     Ok(fs::rename(salvaged, path.join("raft"))?)
 }
 
@@ -185,7 +195,12 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 fn write_file(path: &Path, value: &impl BorshSerialize) -> io::Result<()> {
     let mut bytes = borsh::to_vec(&(FORMAT, value))?;
     bytes.extend(crc32c(&bytes).to_le_bytes());
-    private_file::write(path, bytes, true)
+    replace_file(path, &bytes)
+}
+
+/// A failed draft would keep the last bytes of a full disk from the WAL. The first error is the one to report.
+fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    private_file::write(path, bytes, true).inspect_err(|_| _ = fs::remove_file(path.with_extension("new")))
 }
 
 /// Reads the result of [`write_file`]. `None` means that the file does not exist.

@@ -2,8 +2,8 @@
 //! Keeps room on a full disk for votes, deletions and the checkpoints that deletions need.
 //!
 //! ```text
-//! free space, in reserves:  0 ---- 1/4 ------------- 1/2 ------------------------- 2 ----
-//!                           only the log | files too | full below here, until back here
+//! free space, in reserves:  0 ----- 1/16 --------- 1/2 ----------- 1 ----------------------------- 2.5 ----
+//!                           the log | and snapshots | and chunks | full below here, until back here |
 //! ```
 //! A file holds the reserve, so the room exists even if another program fills the disk to its last byte.
 
@@ -26,7 +26,7 @@ pub fn maintain(directory: &Path, reserve_bytes: u64) -> io::Result<DiskSpace> {
     let path = directory.join("reserve");
     let free_bytes = measure(directory)?.free_bytes;
     let held_bytes = if path.try_exists()? { Some(fs::metadata(&path)?.len()) } else { None };
-    let is_full = free_bytes < if held_bytes.is_some() { reserve_bytes / 2 } else { 2 * reserve_bytes };
+    let is_full = free_bytes < if held_bytes.is_some() { reserve_bytes } else { reserve_bytes / 2 * 5 };
     if is_full && held_bytes.is_some() {
         fs::remove_file(&path)?;
     } else if !is_full && held_bytes != Some(reserve_bytes) {
@@ -40,9 +40,18 @@ pub fn maintain(directory: &Path, reserve_bytes: u64) -> io::Result<DiskSpace> {
     Ok(DiskSpace { is_full, ..measure(directory)? })
 }
 
-/// Refuses a write that would take the room of the log. Blocks.
-pub fn admit(directory: &Path, reserve_bytes: u64, bytes: u64) -> io::Result<()> {
-    if measure(directory)?.free_bytes < bytes.saturating_add(reserve_bytes / 4) {
+/// Refuses a chunk that would take the room of the log or of a snapshot. Blocks.
+pub fn admit_chunk(directory: &Path, reserve_bytes: u64, bytes: u64) -> io::Result<()> {
+    admit(directory, reserve_bytes / 2, bytes)
+}
+
+/// A snapshot must fit after chunks have filled the disk, because it tells a lagging member of the deletions. Blocks.
+pub fn admit_snapshot(directory: &Path, reserve_bytes: u64, bytes: u64) -> io::Result<()> {
+    admit(directory, reserve_bytes / 16, bytes)
+}
+
+fn admit(directory: &Path, kept_bytes: u64, bytes: u64) -> io::Result<()> {
+    if measure(directory)?.free_bytes < bytes.saturating_add(kept_bytes) {
         return Err(io::Error::other("the disk is full"));
     }
     Ok(())

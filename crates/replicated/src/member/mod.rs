@@ -31,7 +31,7 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -43,6 +43,10 @@ const HEARTBEAT_MS: u64 = 50;
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(1);
 /// A leader that has lost its majority would keep a request for ever.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// A reader then tries another member, so one stalled disk holds up no consumer for long.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Further reads wait, and leave disk threads to writes and snapshots.
+const READS_MAX: usize = 8;
 /// After a power cut of all members, a rollback by less than this time goes unnoticed.
 const SAVE_POSITIONS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -57,6 +61,7 @@ pub struct Member {
     purge_through: watch::Sender<Option<u64>>,
     /// One file is written at a time, so that the log's syncs get their turn on the disk.
     file_writes: Arc<tokio::sync::Mutex<()>>,
+    file_reads: Arc<Semaphore>,
     disk: Mutex<Option<DiskSpace>>,
     repair: Mutex<Option<RepairProgress>>,
     bucket_problem: Mutex<Option<String>>,
@@ -91,6 +96,8 @@ impl Member {
             directory: Arc::new(directory),
             purge_through,
             file_writes: Arc::default(),
+            // No shares: the shards divide their reads among users.
+            file_reads: Arc::new(Semaphore::new(READS_MAX)),
             disk: Mutex::default(),
             repair: Mutex::default(),
             bucket_problem: Mutex::default(),
@@ -157,7 +164,7 @@ impl Member {
                 let reserve_bytes = self.log_bytes_max;
                 // A stalled disk must not collect snapshots in memory.
                 self.directory.log.flush().await.map_err(refused)?;
-                self.on_disk(move |it| space::admit(&it.path, reserve_bytes, bytes)).await.map_err(refused)?;
+                self.on_disk(move |it| space::admit_snapshot(&it.path, reserve_bytes, bytes)).await.map_err(refused)?;
                 Response::Done
             }
             MemberCall::Snapshot(vote, state) => {
@@ -177,7 +184,10 @@ impl Member {
                 Response::Done
             }
             MemberCall::ReadChunk(extent) => {
-                Response::Chunk(self.on_disk(move |it| it.chunks.read(extent)).await.map_err(refused)?)
+                let stalled = |_| refused("the disk does not answer");
+                Response::Chunk(
+                    timeout(READ_TIMEOUT, self.read_chunk(extent)).await.map_err(stalled)?.map_err(refused)?,
+                )
             }
         })
     }
@@ -190,8 +200,7 @@ impl Member {
                 Ok(Response::Found(self.directory.machine.state().query(&query)))
             }
             Operation::Write(command) => {
-                // Deletions pass, because they make the next snapshot smaller.
-                while matches!(command, Command::Put { .. }) && self.is_log_overfull() && self.raft.is_leader() {
+                while self.must_wait_for_purge(&command) && self.raft.is_leader() {
                     sleep(compaction::INTERVAL).await;
                 }
                 match self.raft.client_write(command).await {
@@ -203,9 +212,21 @@ impl Member {
         }
     }
 
-    /// The log may pass its bound by half while a compaction runs.
-    fn is_log_overfull(&self) -> bool {
-        self.directory.log.bytes() > self.log_bytes_max / 2 * 3
+    /// The log may pass its bound by half while a compaction runs. Small puts get another half, because they carry
+    /// heartbeats and the deletion of a topic. Other commands always pass: deletions make the next snapshot smaller.
+    fn must_wait_for_purge(&self, command: &Command) -> bool {
+        let Command::Put { bytes, .. } = command else { return false };
+        let halves = if bytes.len() <= model::limits::PAGE_BYTES { 4 } else { 3 };
+        self.directory.log.bytes() > self.log_bytes_max / 2 * halves
+    }
+
+    async fn read_chunk(&self, extent: Extent) -> io::Result<Option<Bytes>> {
+        let turn = self.file_reads.clone().acquire_owned().await;
+        self.on_disk(move |directory| {
+            let _turn = turn;
+            directory.chunks.read(extent)
+        })
+        .await
     }
 
     async fn write_chunk(&self, whole: Extent, stored: Bytes) -> io::Result<()> {
@@ -214,7 +235,7 @@ impl Member {
         // The turn ends with the write, even if the caller has gone.
         self.on_disk(move |directory| {
             let _turn = turn;
-            space::admit(&directory.path, reserve_bytes, stored.len() as u64)?;
+            space::admit_chunk(&directory.path, reserve_bytes, stored.len() as u64)?;
             directory.chunks.write(whole, &stored)
         })
         .await

@@ -27,8 +27,10 @@ pub async fn run(member: Arc<Member>, client: Arc<Client>) {
     let mut errors = ErrorLog::new("cannot fetch the files that this member lacks");
     loop {
         sleep(INTERVAL).await;
-        // An outdated state names files that the other members have deleted long ago.
+        // An outdated state names files that the other members have deleted long ago. Its garbage is still
+        // garbage, though, and writers keep sending chunks.
         if !client.status().members.iter().any(|it| it.is_local && it.has_recent_entries()) {
+            errors.check(member.on_disk(sweep).await);
             continue;
         }
         let changed_at = member.directory.machine.state().files_changed_at;

@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 
 /// The leader aborts an upload of this age, because its writer has died and its chunks take space.
 const UPLOAD_AGE_MAX: Duration = Duration::from_secs(3_600);
+const UPLOAD_AGE_MAX_WHEN_FULL: Duration = Duration::from_secs(120);
 /// A leader hands over if its own disk lags by this much more than a follower's disk.
 const LEADER_LAG_MS_MAX: u64 = 1_000;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -74,8 +75,9 @@ async fn step(member: &Member, client: &Client, uploads: &mut BTreeMap<UploadId,
     }
     let open = member.directory.machine.state().uploads.clone();
     uploads.retain(|upload, _| open.contains(upload));
+    let age_max = if status.is_full { UPLOAD_AGE_MAX_WHEN_FULL } else { UPLOAD_AGE_MAX };
     for upload in open {
-        if uploads.entry(upload).or_insert_with(Instant::now).elapsed() > UPLOAD_AGE_MAX {
+        if uploads.entry(upload).or_insert_with(Instant::now).elapsed() > age_max {
             client.write(Command::Abort { upload }).await?;
         }
     }

@@ -176,7 +176,10 @@ impl Endpoint {
         let (request_id, group, durable, message): (u64, GroupId, u64, T) = copying(len, || borsh::from_slice(&body))?;
         self.check_disk()?;
         if group != 0 && ![0, group].contains(&self.group.load(Relaxed)) {
-            return Err(io::Error::other("the two data directories belong to different clusters"));
+            return Err(io::Error::other(
+                "the two data directories belong to different clusters. After a salvage or a restore, all other \
+                 nodes must start empty",
+            ));
         }
         if durable > 0 && from.id != 0 {
             let mut positions = self.positions.lock();

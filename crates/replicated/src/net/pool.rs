@@ -88,8 +88,19 @@ impl Pool {
 
     /// Fails all requests that are in flight to a node.
     pub fn disconnect(&self, address: &str) {
+        self.close(address, |_| true);
+    }
+
+    /// Like [`Pool::disconnect`], but a snapshot goes on until its own timeout. The snapshot may have delayed the
+    /// report, and would then start again for ever.
+    pub fn handle_missed_report(&self, address: &str) {
+        self.close(address, |lane| lane != Lane::Snapshots);
+    }
+
+    fn close(&self, address: &str, is_chosen: impl Fn(Lane) -> bool) {
         // A dial that is under way stays in the map, or nobody could close its connection.
-        let is_ended = |(to, _): &(Address, Lane), dial: &mut Dial| to == address && dial.initialized();
+        let is_ended =
+            |(to, lane): &(Address, Lane), dial: &mut Dial| to == address && is_chosen(*lane) && dial.initialized();
         for (_, dial) in self.connections.lock().extract_if(.., is_ended) {
             if let Some(Ok(connection)) = dial.get() {
                 connection.close.notify_one();

@@ -75,6 +75,22 @@ fn a_full_disk_gives_its_reserve_back_and_refuses_files() {
     for (reserve_bytes, is_full) in [(4_096, false), (MORE_THAN_ANY_DISK, true), (4_096, false)] {
         assert_eq!(space::maintain(dir.path(), reserve_bytes).unwrap().is_full, is_full);
         assert_eq!(dir.path().join("reserve").exists(), !is_full);
-        assert_eq!(space::admit(dir.path(), reserve_bytes, 1).is_err(), is_full);
+        assert_eq!(space::admit_chunk(dir.path(), reserve_bytes, 1).is_err(), is_full);
     }
+    let reserve_bytes = 5 * space::maintain(dir.path(), 4_096).unwrap().free_bytes;
+    space::admit_chunk(dir.path(), reserve_bytes, 1).unwrap_err();
+    space::admit_snapshot(dir.path(), reserve_bytes, 1).unwrap();
+}
+
+#[test]
+fn a_salvage_after_a_refused_log_keeps_the_files_and_names_the_way_back() {
+    let dir = TempDir::new();
+    let salvage = || ReplicatedStore::open_as_sole_voter(dir.path(), None);
+    ask(&salvage().unwrap(), Request::Create { key: SEGMENT.to_owned(), parts: vec![data(9)] });
+    std::fs::write(dir.path().join("raft/refused"), "").unwrap();
+    Directory::open_or_rejoin(dir.path()).unwrap().log.close();
+    assert!(salvage().is_err_and(|why| why.contains("move `raft.refused` back")));
+    std::fs::remove_dir_all(dir.path().join("raft")).unwrap();
+    std::fs::rename(dir.path().join("raft.refused"), dir.path().join("raft")).unwrap();
+    assert_eq!(ask(&salvage().unwrap(), get(SEGMENT)), Answer::Object { bytes: data(9), object_len: 9 });
 }

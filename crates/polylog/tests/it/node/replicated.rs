@@ -83,6 +83,8 @@ fn three_machines_survive_one_loss_and_return_from_the_last_disk_or_a_backup() {
     let [mut a, mut b, mut c] = machines.start_all();
     Client::connect(a.kafka).make_topic("kept");
     Client::connect(a.kafka).produce("kept", &[b"first"]);
+    let (_, advice) = super::cluster_members::cli(&a, "doctor");
+    assert!(!advice.contains("the only copy"), "{advice}");
     machines.expect("backup peers://PEERS --to saved", 0, "");
     a.kill();
     machines.wipe(0);
