@@ -196,6 +196,8 @@ impl Broker {
         let keep = |at, view: &View<'_>| found = (at == offset).then(|| (view.store_ms, view.to_message()));
         self.first_message(&topic, queue, offset, keep).await?;
         let (store_ms, message) = found.ok_or(Error::NoMessage)?;
+        // A short request has copied up to 4 MB. If its answer is short too, nothing else would end the turn.
+        self.memory.spend(message.body.len());
         Ok(Stored { topic, queue, offset, store_ms, message })
     }
 
