@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 557;
+const MINUTES_MAX: u64 = 602;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -71,7 +71,7 @@ fn steps() -> Vec<Step> {
         step(12, "stores"),
         more(11, "torture bucket --unrecorded", "--percent", 40),
         step(15, "torture flood"),
-        step(30, "torture flood-table"),
+        step(75, "torture flood-table"),
         step(23, "conformance kafka amqp --release"),
         more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
         more(25, "conformance sql --release", "--rounds", 50),
