@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 /// The messages that a change would cost now. Messages that arrive later can add to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Loss {
     /// The messages that go.
     pub deleted: u64,
