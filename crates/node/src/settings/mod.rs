@@ -581,7 +581,10 @@ mod tests {
         );
         let flags = vec![("storage", "tape".to_owned())];
         let error = load(HEADS, &Sources { flags, ..Sources::default() }).unwrap_err();
-        assert_eq!(error.to_string(), "--storage: storage must be local or tiered or bucket or memory, not \"tape\"");
+        assert_eq!(
+            error.to_string(),
+            "--storage: storage must be local or tiered or bucket or replicated or memory, not \"tape\""
+        );
     }
 
     #[test]
