@@ -273,6 +273,9 @@ fn open_storage(
     if !loaded.log_addresses.is_empty() && settings.storage != StorageMode::Bucket {
         tracing::warn!("no data reaches bucket.log_url: only storage = bucket uses log stores");
     }
+    if !settings.cluster_join_token_file.is_empty() && replica.is_none() {
+        tracing::warn!("the join token has no effect: only a node with --peers replicates to other nodes");
+    }
     if replica.is_none() && settings.storage.uses_directory() {
         replica::check_absent(&settings.data_dir)?;
     }
