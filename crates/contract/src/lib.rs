@@ -27,6 +27,7 @@ mod request_ids;
 pub mod service;
 mod session;
 pub mod settings;
+pub mod support;
 pub mod tasks;
 pub mod users;
 pub mod view;
