@@ -24,6 +24,7 @@ mod map;
 mod metadata_cache;
 mod output;
 mod random;
+mod re2;
 pub mod session;
 mod settings;
 mod share_session;

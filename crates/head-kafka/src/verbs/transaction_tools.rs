@@ -59,7 +59,7 @@ pub async fn list(task: VerbTask, request: ListTransactionsRequest) -> Finish {
         names: Pattern::Any,
     };
     if let Some(pattern) = request.transactional_id_pattern.filter(|pattern| *pattern != Text::EMPTY) {
-        match Pattern::filter(&format!("^(?:{})$", pattern.as_str())) {
+        match Pattern::filter(&format!("^(?:{})$", crate::re2::translate(pattern.as_str()))) {
             Ok(names) => filters.names = names,
             Err(_) => return filters.answer(&task, ErrorCode::InvalidRegularExpression, Vec::new()),
         }

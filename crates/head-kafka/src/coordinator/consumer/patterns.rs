@@ -32,8 +32,9 @@ impl TopicPattern {
     /// # Errors
     /// The expression is malformed, longer than 4 KiB, or compiles to more than 256 KiB.
     pub fn compile(text: &str) -> Result<TopicPattern, PatternError> {
+        let text = crate::re2::translate(text);
         // An expression such as `a)|(b` is valid only inside the brackets below.
-        Pattern::expression(text)?;
+        Pattern::expression(&text)?;
         let whole = format!("^(?:{text})$");
         match Pattern::filter(&whole) {
             Ok(whole) => Ok(TopicPattern { whole, slice_bytes: SMALL_SLICE_BYTES }),
