@@ -4,6 +4,7 @@
 Each case has a private broker, because it measures memory.
 """
 
+import gzip
 import os
 import random
 import resource
@@ -221,6 +222,9 @@ def counts_and_lengths_that_lie():
         "a batch cut short": batch(one)[:-1],
         "half a header": batch(one)[:30],
         "compressed bytes that are none": batch(one, attributes=1, body=b"not gzip")[:40],
+        "a damaged gzip stream": batch(one, attributes=1, body=gzip.compress(batch(one)[61:])[:-9]),
+        "more compressed records than announced": batch(one, attributes=1, body=gzip.compress(batch(one * 3)[61:])),
+        "fewer compressed records than announced": batch(one * 3, attributes=1, body=gzip.compress(batch(one)[61:])),
         "attributes that a client may not set": batch(one, attributes=1 << 5),
         "a compression that does not exist": batch(one, attributes=7),
     }

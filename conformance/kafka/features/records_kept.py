@@ -6,7 +6,7 @@ import time
 from case import equal, expect, refused_with, until
 from features.listing import feature
 from records import Record, contents, noise, numbered
-from wire import compressions
+from wire import batch, compressions
 
 BATCH_BYTES_MAX_DEFAULT = 1024 * 1024 + 12
 MESSAGE_TOO_LARGE = 10
@@ -29,6 +29,24 @@ def compression(codec):
 
 for each in ("none", "gzip", "snappy", "lz4", "zstd"):
     feature(f"compression {each}", name=f"compression_{each}")(compression(each))
+
+
+@feature("the topic's compression.type, applied by the broker")
+def compression_of_the_topic(place):
+    codecs = ["gzip", "snappy", "lz4", "zstd"]
+    records = [Record(value=record.value) for record in numbered(50, padding=200)]
+    place.wire.made(place.topic)
+    for codec in codecs:
+        equal(place.wire.alter_configs(2, place.topic, {"compression.type": codec}), 0, "the error of the setting")
+        until(
+            lambda codec=codec: place.wire.describe_configs(2, place.topic)[1]["compression.type"][0] == codec,
+            LISTED_S_MAX,
+            "the setting applies",
+        )
+        place.wire.produce(place.topic, batch(records))
+    seen = place.client.read(place.topic, 0, ("earliest",), len(records) * len(codecs))
+    equal(contents(seen), contents(records * len(codecs)), "records")
+    equal(compressions(place.wire.fetch(place.topic, 0)[0]), codecs, "the batches at rest are compressed with")
 
 
 @feature("headers: repeated names, empty and null values, Unicode")

@@ -149,6 +149,8 @@ pub struct NodeInfo {
     /// The absolute data directory, or the storage mode if the node keeps no files.
     pub location: Arc<str>,
     pub volume: Arc<Volume>,
+    /// Old records move to an object store, or all records live there.
+    pub has_bucket: bool,
     /// The start of the process, in milliseconds since 1970.
     pub started_ms: u64,
     /// `None` if no head of the node defines the arguments of queues.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What Polylog does with a setting, argument or attribute that the original broker defines.
+//! The support for a setting, argument or attribute that the original broker defines.
 //!
 //! Owns: the three possible answers. There is no fourth, so a table cannot accept an entry and ignore it in silence.
 //! Must not know: any protocol. Each head has its own table, from which its checks and its page come.

@@ -227,6 +227,7 @@ impl From<PublishError> for Refusal {
             | PublishError::DuplicateForgotten
             | PublishError::ProducerFenced
             | PublishError::Malformed
+            | PublishError::Timestamp { .. }
             | PublishError::NotStored
             | PublishError::NotInTransaction
             | PublishError::UnknownTransactionalId => Refusal::unexpected(),

@@ -10,7 +10,6 @@ use crate::verbs::topic_defaults;
 use bytes::Bytes;
 use kernel::api::command::TopicSettings;
 use kernel::{Catalog, Command, Ctx};
-use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
 
 pub use crate::share_session::ledger_name;
@@ -23,6 +22,7 @@ pub fn check_topic_name(catalog: &Catalog, who: &Ctx, name: &str) -> Result<(), 
     if !map::is_topic_name(name) {
         return Err("a topic name has 1 to 249 letters, digits, dots, underscores and dashes".to_owned());
     }
+    map::check_not_internal(name).map_err(|refusal| refusal.message)?;
     match map::colliding(catalog, who, name) {
         Some(other) => Err(format!("the name differs from {:?} only in dots and underscores", other.name)),
         None => Ok(()),
@@ -31,7 +31,7 @@ pub fn check_topic_name(catalog: &Catalog, who: &Ctx, name: &str) -> Result<(), 
 
 /// False for a broker config that no table knows, which may be the password of a plug-in.
 pub fn is_known_broker_config(name: &str) -> bool {
-    !matches!(crate::config::broker::find_changeable(name, false), Ok(None))
+    crate::config::broker::find(name).is_some()
 }
 
 /// Returns the command that asks the namespace's shard for the defaults of topic settings.
@@ -45,11 +45,12 @@ pub fn ask_defaults(catalog: &Catalog, who: &Ctx, node_id: i32) -> Command {
 /// A sentence that names the unknown setting or the wrong value.
 pub fn topic_settings(
     catalog: &Catalog,
+    has_bucket: bool,
     defaults: Bytes,
     current: Option<&TopicSettings>,
     changes: &BTreeMap<String, Option<String>>,
 ) -> Result<TopicSettings, String> {
-    changes.iter().try_for_each(|(name, value)| map::check_min_in_sync(catalog, name, value.as_deref()))?;
+    changes.iter().try_for_each(|(name, value)| map::check_value(catalog, has_bucket, name, value.as_deref()))?;
     let defaults = topic_defaults::read(Ok(defaults)).map_err(|code| format!("cannot read the defaults: {code:?}"))?;
     let given: Overrides = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
     let changes = changes.iter().map(|(name, value)| {
@@ -57,6 +58,7 @@ pub fn topic_settings(
         Change { name, operation, value: value.as_deref() }
     });
     let given = change::apply(&given, &changes.collect::<Vec<_>>(), false, &topic::RULES).map_err(|(_, text)| text)?;
+    let defaults = current.map_or_else(|| defaults.clone(), |settings| map::defaults_for(settings, &defaults));
     let config = TopicConfig::of(&given)?.under(&defaults);
     Ok(map::topic_settings(&config, current))
 }
@@ -75,14 +77,13 @@ pub fn imported_settings(
         ["confluent.", "follower.", "leader.", "local.", "placement.", "polylog.", "remote.", "schema."];
     let mut given: Overrides = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
     for definition in topic::TABLE.iter().filter(|one| !LOCAL.iter().any(|prefix| one.name.starts_with(prefix))) {
-        let Some(mut value) = effective.get(definition.name).cloned() else { continue };
-        if definition.name == "max.message.bytes" && value.parse().is_ok_and(|bytes: usize| bytes > BATCH_BYTES_MAX) {
-            value = BATCH_BYTES_MAX.to_string();
-        }
-        // This broker's own default must not shorten a retention, so an inherited config always stands in the topic.
-        let differs = definition.default != Some(value.as_str()) || topic::INHERITED.contains(&definition.name);
-        if differs && definition.check(&value).is_ok() {
-            given.insert(definition.name.into(), value.into());
+        let Some(value) = effective.get(definition.name) else { continue };
+        // This broker's own defaults must not shorten a retention or start a compaction, so a config that a topic
+        // could inherit always stands in the topic.
+        let differs =
+            definition.default != Some(value.as_str()) || (definition.acts() && definition.broker_name.is_some());
+        if differs && definition.check(value).is_ok() {
+            given.insert(definition.name.into(), value.as_str().into());
         } else {
             given.remove(definition.name);
         }

@@ -58,6 +58,7 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         PublishError::KeyMissing { .. } | PublishError::Malformed | PublishError::Invalid(_) => {
             ErrorCode::InvalidRecord
         }
+        PublishError::Timestamp { .. } => ErrorCode::InvalidTimestamp,
         // The verb replaces this code with its own reason for the rejection.
         PublishError::NotStored => ErrorCode::InvalidRecord,
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
@@ -366,7 +367,7 @@ pub fn fenced_in(code: ErrorCode, knows_fenced: bool) -> ErrorCode {
 pub fn batch(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Length | BatchError::Crc => ErrorCode::CorruptMessage,
-        BatchError::TooLarge { .. } => ErrorCode::MessageTooLarge,
+        BatchError::TooLarge { .. } | BatchError::InflatedTooLarge => ErrorCode::MessageTooLarge,
         // The lowest three bits select the codec; values 5 to 7 are undefined.
         BatchError::Attributes(attributes) if attributes & 7 > 4 => ErrorCode::UnsupportedCompressionType,
         // Includes message sets (magic 0 and 1), as in Apache Kafka 4.
@@ -375,6 +376,7 @@ pub fn batch(error: &BatchError) -> ErrorCode {
         | BatchError::Attributes(_)
         | BatchError::Count
         | BatchError::Sequence
+        | BatchError::Compressed
         | BatchError::Record => ErrorCode::InvalidRecord,
     }
 }
@@ -405,6 +407,7 @@ mod tests {
             (PublishError::KeysUnknown, 6),
             (PublishError::KeyMissing { records: Box::new([1]) }, 87),
             (PublishError::Malformed, 87),
+            (PublishError::Timestamp { timestamp_ms: 1 }, 32),
             (PublishError::NotStored, 87),
             (PublishError::NotInTransaction, 48),
             (PublishError::Overloaded { retry_after_ms: 1 }, 19),

@@ -2,11 +2,12 @@
 //! Translates Kafka requests to kernel commands, and kernel replies to responses. Only this file knows both
 //! vocabularies.
 //!
-//! A partition index selects a row of the topic's placements, and the leader epoch follows the shard's epoch. Batches
-//! pass through unchanged, with two exceptions. LogAppendTime patches the header's timestamp, attribute and checksum. A
-//! compacted topic has its records checked for keys.
+//! A partition index selects a row of the topic's placements, and the leader epoch follows the shard's epoch. Every
+//! produced batch passes `model::batch::validate`, here or in its shard.
 
-use crate::config::{BatchRules, TopicConfig};
+use crate::config::change::Overrides;
+use crate::config::topic::{self, Defaults};
+use crate::config::{BatchConfig, TopicConfig};
 use crate::coordinator::configs;
 use crate::coordinator::messages::Ask;
 use crate::errors;
@@ -19,8 +20,8 @@ use crate::wire::{ErrorCode, Records, Text, Uuid};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::api::command::{
-    AlterTopic, Compaction, Condition, DeclareTopic, Describe, Isolation, Locate, LocateBy, Origin, Publish, Read,
-    TopicSettings, Trim,
+    AlterTopic, Compaction, Condition, DeclareTopic, Describe, INHERITED_PREFIX, Isolation, Locate, LocateBy, Origin,
+    Publish, Read, TopicSettings, Trim,
 };
 use kernel::api::error::PublishError;
 use kernel::api::reply::{Described, DescribedProducer, Located, ProducerReady, Published, ReadReply};
@@ -28,10 +29,10 @@ use kernel::api::transaction::{InTransaction, ProducerIdAndEpoch};
 use kernel::auth::{Action, Resource};
 use kernel::catalog::{Placement, Topic};
 use kernel::{Catalog, Command, Ctx, catalog::pools};
-use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
+use model::batch::{self, BatchError, HEADER_BYTES, Header, Rules, Validation};
 use model::compression::Compression;
 use model::format::{Format, FormatGate};
-use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, crc};
+use model::{LeaderEpoch, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId};
 use std::sync::Arc;
 
 /// A partition's id, shard and leader epoch.
@@ -135,12 +136,12 @@ pub struct PreparedPublish {
     /// The LogAppendTime stamped on the batch, or -1 if the client's timestamps apply.
     pub log_append_time_ms: i64,
     /// The error to report if the batch turns out not to be a duplicate ([`PublishError::NotStored`]).
-    pub refusal: Option<Box<Refusal>>,
+    pub refusal: Option<Box<PublishError>>,
 }
 
-/// Budget per request for decompressing records on the connection's thread, worth under a millisecond. The shard
-/// offloads the key checks beyond this budget.
-pub const INFLATED_HERE_MAX: usize = 256 * 1024;
+/// The bytes that one request may decompress on the connection's thread, which takes 2 ms with zstd and 7 with gzip.
+/// With their default settings, most clients send at most half of that. The shards validate the rest of a request.
+pub const INFLATED_HERE_MAX: usize = 2 * 1024 * 1024;
 
 /// Validates one partition's records and builds the command. `inflated_left` is the remaining decompression budget.
 pub fn publish(
@@ -152,6 +153,8 @@ pub fn publish(
     now: Now,
     inflated_left: &mut usize,
 ) -> Result<PreparedPublish, Refusal> {
+    // An earlier version may have created such a topic.
+    check_not_internal(&topic.name)?;
     let refused = |error: BatchError| Refusal::new(errors::batch(&error), error.to_string());
     let records = records.filter(|records| !records.is_empty()).ok_or_else(|| refused(BatchError::Empty))?;
     if let Some(header) = Header::read(records)
@@ -171,31 +174,22 @@ pub fn publish(
             return Err(Refusal::new(ErrorCode::InvalidRecord, "the base offset of a batch must be 0"));
         }
     }
+    let config = BatchConfig::of(topic.settings.in_force());
+    let now_ms = i64::try_from(now.wall_ms).unwrap_or(i64::MAX);
+    let rules = Rules { needs_keys: topic.settings.compaction.is_some(), ..config.rules(now_ms) };
     let bytes_max = topic.settings.batch_bytes_max as usize;
-    let mut batch = Batch::check(records.clone(), bytes_max).map_err(refused)?;
-    let rules = BatchRules::stored(&topic.settings.stored);
-    let mut log_append_time_ms = -1;
-    let mut condition = None;
-    let mut refusal = None;
-    if rules.has_log_append_time {
-        log_append_time_ms = i64::try_from(now.wall_ms).unwrap_or(i64::MAX);
-        batch = stamped(&batch, log_append_time_ms, bytes_max).map_err(refused)?;
-    } else if let Err(too_far) = within_time_window(batch.header(), rules, now) {
+    let validation = batch::validate(records.clone(), bytes_max, &rules, Some(inflated_left)).map_err(refused)?;
+    let (mut batch, condition, refusal) = match validation {
+        Validation::Valid(batch) => (batch, None, None),
         // This may be a retry of a batch that was stored in time but whose response was lost. A duplicate must still
         // succeed.
-        if !batch.header().idempotent() {
-            return Err(too_far);
-        }
-        (condition, refusal) = (Some(Condition::Stored), Some(Box::new(too_far)));
-    }
-    let mut has_keys = false;
-    if rules.is_compacted && condition.is_none() {
-        match batch::look_for_keys(batch.bytes(), batch.header(), inflated_left) {
-            Some(Keys::All) => has_keys = true,
-            Some(Keys::Missing { offset_deltas }) => return Err(without_key(offset_deltas)),
-            Some(Keys::Malformed) => return Err(malformed()),
-            None => condition = Some(Condition::Keyed),
-        }
+        Validation::Refused(batch, error) => (batch, Some(Condition::Stored), Some(Box::new(error.into()))),
+        Validation::Deferred(batch) => (batch, Some(Condition::Valid { rules, wait_ms: None }), None),
+    };
+    let mut log_append_time_ms = -1;
+    if config.has_log_append_time {
+        log_append_time_ms = now_ms;
+        batch = batch.with_log_append_time(now_ms);
     }
     let transaction = |name: &Arc<str>| Box::new(InTransaction { name: name.clone(), joins: version >= 12 });
     let publish = Publish {
@@ -203,7 +197,7 @@ pub fn publish(
         partition: place.partition,
         leader_epoch: None,
         batch,
-        has_keys,
+        has_keys: rules.needs_keys && condition.is_none(),
         origin: Origin::VERBATIM,
         feeds_queues: true,
         needs_sync: false,
@@ -227,47 +221,9 @@ fn invalid(index: i32, rejection: &kernel::api::check::Rejection) -> PartitionPr
     PartitionProduceResponse { record_errors: record_errors.collect(), ..refused }
 }
 
-fn malformed() -> Refusal {
-    Refusal::new(ErrorCode::InvalidRecord, "the records are not well formed")
-}
-
 fn without_key(records: Box<[i32]>) -> Refusal {
     let refusal = Refusal::new(ErrorCode::InvalidRecord, "a compacted topic requires a key on every record");
     Refusal { records, ..refusal }
-}
-
-/// Copies the batch with LogAppendTime set, which overrides every record's timestamp.
-fn stamped(batch: &Batch, time_ms: i64, bytes_max: usize) -> Result<Batch, BatchError> {
-    const ATTRIBUTES: usize = 21;
-    const MAX_TIMESTAMP: usize = 35;
-    const CRC: usize = 17;
-    let mut bytes = batch.bytes().to_vec();
-    bytes[ATTRIBUTES + 1] |= 1 << 3;
-    bytes[MAX_TIMESTAMP..MAX_TIMESTAMP + 8].copy_from_slice(&time_ms.to_be_bytes());
-    let crc = crc::crc32c(&bytes[batch::CRC_START..]);
-    bytes[CRC..CRC + 4].copy_from_slice(&crc.to_be_bytes());
-    Batch::check(bytes.into(), bytes_max)
-}
-
-/// Checks only the header's two timestamps, to avoid decompressing the records.
-fn within_time_window(header: &Header, rules: BatchRules, now: Now) -> Result<(), Refusal> {
-    let now_ms = i64::try_from(now.wall_ms).unwrap_or(i64::MAX);
-    let (before_max_ms, after_max_ms) = rules.timestamp_window_ms;
-    let outside = |time_ms: i64| {
-        // -1 means no timestamp.
-        time_ms != -1
-            && (time_ms.saturating_sub(now_ms) > after_max_ms || now_ms.saturating_sub(time_ms) > before_max_ms)
-    };
-    if outside(header.max_timestamp_ms) || outside(header.base_timestamp_ms) {
-        return Err(Refusal::new(
-            ErrorCode::InvalidTimestamp,
-            format!(
-                "record times {} to {} are too far from the broker's {now_ms}",
-                header.base_timestamp_ms, header.max_timestamp_ms
-            ),
-        ));
-    }
-    Ok(())
 }
 
 /// The response for one partition, and the throttle time in milliseconds.
@@ -292,7 +248,6 @@ pub fn published(
         }
         Err(PublishError::KeyMissing { records }) => (unpublished(index, without_key(records)), 0),
         Err(PublishError::Invalid(rejection)) => (invalid(index, &rejection), 0),
-        Err(PublishError::Malformed) => (unpublished(index, malformed()), 0),
         Err(error) => {
             let retry_after_ms = match error {
                 PublishError::Overloaded { retry_after_ms } => retry_after_ms,
@@ -302,6 +257,11 @@ pub fn published(
                 PublishError::TooLarge { bytes_max } => {
                     Some(format!("the batch is over the limit of {bytes_max} bytes"))
                 }
+                PublishError::Malformed => Some(BatchError::Compressed.to_string()),
+                PublishError::Timestamp { timestamp_ms } => Some(format!(
+                    "the record time {timestamp_ms} is further from the broker's clock than \
+                     message.timestamp.before.max.ms or message.timestamp.after.max.ms allows"
+                )),
                 PublishError::OutOfSequence { expected } => Some(format!("the next sequence number is {expected}")),
                 PublishError::Full(full) => Some(full.to_string()),
                 PublishError::QueueFull => Some(PublishError::QUEUE_FULL.to_owned()),
@@ -522,6 +482,17 @@ pub fn is_topic_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.len() <= TOPIC_NAME_BYTES_MAX && name.bytes().all(letter)
 }
 
+/// Refuses the name of one of Kafka's internal topics. An ordinary topic of that name would show a lag monitor no
+/// group and no error, and would let any writer forge commits.
+pub fn check_not_internal(name: &str) -> Result<(), Refusal> {
+    if matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state") {
+        let message =
+            format!("{name} is internal to Apache Kafka. Polylog shows that state through the admin API only.");
+        return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
+    }
+    Ok(())
+}
+
 /// Finds a topic whose name differs only in dots and underscores. Apache Kafka forbids such pairs because their metrics
 /// collide, and tools rely on that.
 pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&'a Arc<Topic>> {
@@ -542,17 +513,33 @@ pub fn check_format(format: &FormatGate, config: &TopicConfig, current: Option<&
     format.require(Format::V4, pools::POOL)
 }
 
-/// Refuses a `min.insync.replicas` that a replicated cluster would not keep. Any other config passes.
-pub fn check_min_in_sync(catalog: &Catalog, name: &str, value: Option<&str>) -> Result<(), String> {
+/// Refuses a value that this node cannot keep: too many replicas in sync, or tiered storage without a bucket.
+pub fn check_value(catalog: &Catalog, has_bucket: bool, name: &str, value: Option<&str>) -> Result<(), String> {
     let nodes = catalog.nodes();
-    match value.filter(|_| name == crate::config::topic::MIN_IN_SYNC).and_then(|it| it.trim().parse::<usize>().ok()) {
-        Some(count) if !nodes.voters.is_empty() && count > nodes.majority() => Err(format!(
-            "{name}={count} cannot be kept: this cluster acknowledges once {} of its {} replicas have synced a record.",
+    let value = value.unwrap_or_default().trim();
+    let is_beyond_majority =
+        || !nodes.voters.is_empty() && value.parse().is_ok_and(|count: usize| count > nodes.majority());
+    match name {
+        topic::MIN_IN_SYNC if is_beyond_majority() => Err(format!(
+            "{name}={value} cannot be kept: this cluster acknowledges once {} of its {} replicas have synced a record.",
             nodes.majority(),
             nodes.replication_factor()
         )),
+        topic::REMOTE_STORAGE if !has_bucket && value.eq_ignore_ascii_case("true") => Err(format!(
+            "Tiered storage functionality is disabled in the broker: {name}=true needs a node with a bucket"
+        )),
         _ => Ok(()),
     }
+}
+
+/// The broker's defaults for an existing topic.
+///
+/// Compaction deletes every record whose key comes again. Nobody means that for an AMQP stream, a RocketMQ topic or a
+/// topic of dead letters, so the broker's `log.cleanup.policy` never starts it there. A compacted topic goes on
+/// inheriting, because the default policy would delete its old records.
+pub fn defaults_for(settings: &TopicSettings, defaults: &Defaults) -> Defaults {
+    let is_foreign = settings.is_queue || settings.is_indexed || settings.sources().next().is_some();
+    if is_foreign && settings.compaction.is_none() { defaults.without(topic::CLEANUP_POLICY) } else { defaults.clone() }
 }
 
 /// The shard and command that create a topic. `random` becomes the topic's id.
@@ -578,6 +565,10 @@ pub fn declare(
 /// The kernel's settings for a topic config. Kafka clients cannot change `is_queue` or `is_indexed`.
 pub fn topic_settings(config: &TopicConfig, current: Option<&TopicSettings>) -> TopicSettings {
     let (lag_ms_min, lag_ms_max) = config.compaction_lag_ms();
+    // Produce reads its configs from the catalog, and cannot ask a coordinator for the broker's defaults.
+    let own = config.given().iter().filter(|(name, _)| !name.starts_with(INHERITED_PREFIX)).cloned();
+    let inherited = config.inherited().map(|(name, value)| (format!("{INHERITED_PREFIX}{name}").into(), value.clone()));
+    let stored: Overrides = own.chain(inherited).collect();
     TopicSettings {
         retention_ms: config.retention_ms(),
         retention_bytes: config.retention_bytes(),
@@ -591,7 +582,7 @@ pub fn topic_settings(config: &TopicConfig, current: Option<&TopicSettings>) -> 
         }),
         is_queue: current.is_some_and(|settings| settings.is_queue),
         is_indexed: current.is_some_and(|settings| settings.is_indexed),
-        stored: config.given().clone(),
+        stored: stored.into_iter().collect(),
     }
 }
 
@@ -608,9 +599,12 @@ pub fn alter(
     (catalog.home_shard(who.namespace), Command::AlterTopic(alter))
 }
 
-/// The shard and command that apply changed broker defaults to a topic. `None` if the topic is unaffected.
-pub fn follow(catalog: &Catalog, who: &Ctx, topic: &Topic, config: &TopicConfig) -> Option<(ShardId, Command)> {
-    (topic_settings(config, Some(&topic.settings)) != topic.settings).then(|| alter(catalog, who, topic, config, false))
+/// The shard and command that apply changed broker defaults to a topic. `None` if the topic is unaffected, or takes
+/// its settings from an import.
+pub fn follow(catalog: &Catalog, who: &Ctx, topic: &Topic, defaults: &Defaults) -> Option<(ShardId, Command)> {
+    let config = TopicConfig::stored(&topic.settings.stored).under(&defaults_for(&topic.settings, defaults));
+    let is_changed = !topic.is_mirror() && topic_settings(&config, Some(&topic.settings)) != topic.settings;
+    is_changed.then(|| alter(catalog, who, topic, &config, false))
 }
 
 /// The shard and command that raise a topic's partition count.

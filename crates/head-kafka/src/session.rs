@@ -6,7 +6,7 @@
 //!
 //! Order: responses leave in request order. A request starts once all earlier requests are answered, except that
 //! consecutive Produce requests run concurrently. Batches reach the shard in sending order, and any later request sees
-//! them, as in Apache Kafka. A Produce whose key check is offloaded blocks the requests behind it.
+//! them, as in Apache Kafka. A Produce whose validation is offloaded blocks the requests behind it.
 //!
 //! Bounds: reading pauses at any of three limits. `inflight_requests_max` counts unanswered requests.
 //! `inflight_bytes_max` counts their encoded and decoded size, plus unsent output. `output_bytes_max` counts output

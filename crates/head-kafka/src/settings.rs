@@ -113,6 +113,8 @@ pub struct Settings {
     pub auto_create_topics: bool,
     /// Accepts replication factors above the number of brokers. No factor changes the copies.
     pub accept_any_replication_factor: bool,
+    /// See [`NodeInfo::has_bucket`].
+    pub has_bucket: bool,
     /// Largest request.
     pub request_bytes_max: u32,
     /// Limits on a connection's requests in flight. Reading pauses at either limit.
@@ -161,6 +163,7 @@ impl Default for Settings {
             default_partitions: 1,
             auto_create_topics: true,
             accept_any_replication_factor: false,
+            has_bucket: false,
             request_bytes_max: 100 * 1024 * 1024,
             inflight_bytes_max: 8 * 1024 * 1024,
             inflight_requests_max: 64,
@@ -204,6 +207,7 @@ pub fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -
         idle_ms_max: declared.idle_ms_max,
         login_lifetime_ms_max: Some(declared.login_lifetime_ms_max).filter(|ms| *ms > 0),
         transaction_timeout_ms_max: declared.transaction_timeout_ms_max as u32,
+        has_bucket: node.has_bucket,
         log_dir: node.location.clone(),
         volume: node.volume.clone(),
         broker_config: broker_config(declared, values),
@@ -231,6 +235,7 @@ fn broker_config(declared: &Declared, values: &Values) -> Arc<[(Arc<str>, Arc<st
     // A limit that follows from the machine appears as Apache Kafka's default.
     let limit = |name| values.get::<Option<u64>>(name).unwrap_or(i32::MAX as u64);
     let entries: [(&str, u64); _] = [
+        ("connections.max.reauth.ms", declared.login_lifetime_ms_max),
         ("group.consumer.assignment.interval.ms", 0),
         ("group.consumer.heartbeat.interval.ms", declared.consumer_heartbeat_ms),
         ("group.consumer.max.size", declared.group_members_max),

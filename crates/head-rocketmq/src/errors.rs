@@ -135,6 +135,7 @@ impl From<PublishError> for Error {
             | PublishError::DuplicateForgotten
             | PublishError::ProducerFenced
             | PublishError::Malformed
+            | PublishError::Timestamp { .. }
             | PublishError::NotStored
             | PublishError::UnknownTransactionalId
             | PublishError::NotInTransaction

@@ -4,14 +4,15 @@
 //! Owns: the batch format's five codecs and their framings.
 //! Must not know: what the bytes mean.
 //!
-//! Bounds: output never exceeds `limits::INFLATED_BYTES_MAX` or `INFLATE_RATIO_MAX` times the input. Buffers grow with
-//! actual output, never with an announced size.
+//! Bounds: output never exceeds `limits::INFLATED_BYTES_MAX`. Buffers grow with actual output, never with an announced
+//! size.
 
-use crate::limits::{INFLATE_RATIO_MAX, INFLATED_BYTES_MAX};
+use crate::limits::INFLATED_BYTES_MAX;
+use borsh::{BorshDeserialize, BorshSerialize};
 use std::io::{self, Read, Write};
 
 /// A batch's compression codec, numbered as in its attributes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Compression {
     None,
     Gzip,
@@ -39,15 +40,37 @@ impl Compression {
     }
 }
 
+/// A codec with its level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Codec {
+    pub compression: Compression,
+    /// `None` is the codec's default. Only gzip and zstd have levels, and a level beyond their range is clamped.
+    pub level: Option<i32>,
+}
+
+impl Codec {
+    /// Higher levels of zstd take up to 700 MB for one batch, and compress a few megabytes a second.
+    const ZSTD_LEVEL_MAX: i32 = 9;
+
+    /// Like [`compress`], at this level.
+    pub fn compress(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+        match (self.compression, self.level) {
+            (Compression::Gzip, Some(level @ 1..)) => {
+                compress_gzip(bytes, flate2::Compression::new(level.min(9) as u32))
+            }
+            (Compression::Zstd, level) => {
+                zstd::bulk::compress(bytes, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL).min(Codec::ZSTD_LEVEL_MAX))
+            }
+            (compression, _) => compress(compression, bytes),
+        }
+    }
+}
+
 /// Compresses `bytes` at the codec's default level, in the framing that every client reads.
 pub fn compress(compression: Compression, bytes: &[u8]) -> io::Result<Vec<u8>> {
     match compression {
         Compression::None => Ok(bytes.to_vec()),
-        Compression::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-            encoder.write_all(bytes)?;
-            encoder.finish()
-        }
+        Compression::Gzip => compress_gzip(bytes, flate2::Compression::default()),
         Compression::Snappy => compress_snappy(bytes),
         Compression::Lz4 => {
             let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
@@ -56,6 +79,12 @@ pub fn compress(compression: Compression, bytes: &[u8]) -> io::Result<Vec<u8>> {
         }
         Compression::Zstd => zstd::stream::encode_all(bytes, zstd::DEFAULT_COMPRESSION_LEVEL),
     }
+}
+
+fn compress_gzip(bytes: &[u8], level: flate2::Compression) -> io::Result<Vec<u8>> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
+    encoder.write_all(bytes)?;
+    encoder.finish()
 }
 
 /// Uses the chunked framing of Java clients; see [`SnappyChunks`].
@@ -96,7 +125,7 @@ pub fn inflate(compression: Compression, bytes: &[u8]) -> Result<Vec<u8>, Inflat
 pub(crate) fn inflated_bytes_max(compression: Compression, bytes: &[u8]) -> usize {
     match compression {
         Compression::None => bytes.len(),
-        _ => bytes.len().saturating_mul(INFLATE_RATIO_MAX).clamp(1024 * 1024, INFLATED_BYTES_MAX),
+        _ => INFLATED_BYTES_MAX,
     }
 }
 
@@ -116,6 +145,23 @@ pub fn reader<'a>(
             Box::new(zstd::stream::read::Decoder::with_buffer(bytes).map_err(|_| InflateError::Malformed)?)
         }
     })
+}
+
+/// True if `bytes` hold an LZ4 frame up to its end mark. Our decoder forgives a missing mark, but clients do not.
+/// Source: "LZ4 Frame Format Description".
+pub(crate) fn is_whole_lz4_frame(bytes: &[u8]) -> bool {
+    let flags = bytes.get(4).copied().unwrap_or_default();
+    let if_flag = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    // The magic, two bytes of flags and a checksum; perhaps also the content's size and a dictionary's id.
+    let mut at = 7 + if_flag(0x08, 8) + if_flag(0x01, 4);
+    while let Some(block) = bytes.get(at..).and_then(<[u8]>::first_chunk) {
+        match u32::from_le_bytes(*block) {
+            0 => return at + 4 + if_flag(0x04, 4) <= bytes.len(),
+            // The highest bit marks an uncompressed block. A checksum may follow each block.
+            size => at += 4 + (size & 0x7fff_ffff) as usize + if_flag(0x10, 4),
+        }
+    }
+    false
 }
 
 /// Classifies an error from `reader`.

@@ -24,11 +24,8 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 255;
 /// Maximum partitions per topic, and per command that creates partitions.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 100_000;
 
-/// Maximum decompressed size of a batch. Above 1 MiB, `INFLATE_RATIO_MAX` also applies.
+/// Maximum decompressed size of a batch. Produce refuses a larger batch, so that every reader can read every batch.
 pub const INFLATED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// See [`INFLATED_BYTES_MAX`]. Plain text of one repeated record does reach 1,000:1 with zstd, so the ratio is
-/// generous.
-pub const INFLATE_RATIO_MAX: usize = 10_000;
 
 const _: () = assert!(FRAME_BODY_BYTES_TARGET < FRAME_BODY_BYTES_MAX);
 const _: () = assert!(BLOCK_BYTES.is_multiple_of(PAGE_BYTES));

@@ -95,6 +95,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         | PublishError::KeysUnknown
         | PublishError::KeyMissing { .. }
         | PublishError::Malformed
+        | PublishError::Timestamp { .. }
         | PublishError::NotStored
         | PublishError::UnknownTransactionalId
         | PublishError::NotInTransaction => return None,

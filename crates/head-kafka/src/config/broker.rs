@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Broker configs: which are read-only, and which are dynamic per broker or cluster-wide.
 //!
-//! Owns: the effect of each config, and the values derived from the node's settings.
+//! Owns: which configs can change, and the values derived from the node's settings.
 //! Must not know: where dynamic values are stored (`coordinator/configs.rs`), or how the node loads its settings.
 //!
 //! Precedence follows Apache Kafka: per-broker value, cluster-wide value (the unnamed resource), node setting, default.
@@ -10,7 +10,7 @@
 
 pub use super::broker_table::TABLE;
 use super::change::ConfigError;
-use super::{Definition, Kind, NO_EFFECT};
+use super::{Definition, Kind};
 use crate::Settings;
 use crate::wire::ErrorCode;
 use contract::login::Mechanism;
@@ -39,6 +39,10 @@ pub fn find(name: &str) -> Option<&'static (Definition, Mode)> {
 pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Definition>, ConfigError> {
     let refuse = |message: String| Err((ErrorCode::InvalidRequest, message));
     match find(name) {
+        // Kafka renews certificates this way. INVALID_CONFIG still lets a client delete a value stored earlier.
+        None if name.starts_with("listener.name.") => {
+            Err((ErrorCode::InvalidConfig, format!("Listeners take their settings from the node, and not from {name}")))
+        }
         None => Ok(None),
         Some((_, Mode::ReadOnly)) => refuse(format!("Cannot update these configs dynamically: {name}")),
         Some((_, Mode::PerBroker)) if for_all => {
@@ -49,48 +53,6 @@ pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Defi
         }
         Some((definition, _)) => Ok(Some(definition)),
     }
-}
-
-/// The configs that have an effect, with their documentation. Most mirror a node setting.
-pub const EFFECTS: &[(&str, &str)] = &[
-    (
-        "advertised.listeners",
-        "Acts. Set by the node's kafka.advertise, or else the address that the client connected to.",
-    ),
-    ("auto.create.topics.enable", "Acts. Set by the node's kafka.auto_create_topics."),
-    ("broker.id", "Acts. This node's id."),
-    ("connections.max.idle.ms", "Acts. Set by the node's kafka.idle_ms_max."),
-    ("default.replication.factor", "Acts. The number of --peers, or else 1."),
-    ("fetch.max.bytes", "Acts. Set by the node's kafka.fetch_bytes_max."),
-    ("group.consumer.assignment.interval.ms", "A group assigns at once; a value set at runtime has no effect."),
-    ("group.consumer.heartbeat.interval.ms", "Acts. Set by the node's kafka.consumer_heartbeat_ms."),
-    ("group.consumer.max.size", "Acts. Set by the node's kafka.group_members_max."),
-    ("group.consumer.session.timeout.ms", "Acts. Set by the node's kafka.consumer_session_ms."),
-    ("group.initial.rebalance.delay.ms", "Acts. A new group never waits for more members."),
-    ("group.max.session.timeout.ms", "Acts. Set by the node's kafka.group_session_timeout_ms_max."),
-    ("group.max.size", "Acts. Set by the node's kafka.group_members_max."),
-    ("group.min.session.timeout.ms", "Acts. Set by the node's kafka.group_session_timeout_ms_min."),
-    ("listeners", "Acts. Set by the node's kafka.bind, or its [[kafka.listener]] tables."),
-    ("log.dirs", "Acts. Set by the node's data_dir."),
-    ("log.retention.bytes", "Acts. The default for each topic's retention.bytes."),
-    ("log.retention.check.interval.ms", "Acts. Set by the node's retention.check_ms."),
-    ("log.retention.ms", "Acts. The default for each topic's retention.ms."),
-    ("max.connections", "The node's connections.max applies; a value set at runtime has no effect."),
-    ("max.connections.per.ip", "The node's connections.per_address_max applies; a value set at runtime has no effect."),
-    ("message.max.bytes", "Acts. The default for each topic's max.message.bytes; at most 16 MiB."),
-    ("node.id", "Acts. This node's id."),
-    ("num.partitions", "Acts. Set by the node's kafka.default_partitions."),
-    ("offset.metadata.max.bytes", "Acts. Set by the node's kafka.offset_metadata_bytes_max."),
-    ("offsets.retention.check.interval.ms", "Acts. Set by the node's kafka.offsets_check_ms."),
-    ("offsets.retention.minutes", "Acts. Set by the node's kafka.offsets_retention_ms."),
-    ("producer.id.expiration.ms", "The node's producer.expiry_ms applies; a value set at runtime has no effect."),
-    ("sasl.enabled.mechanisms", "Every listener offers these mechanisms; a value set at runtime has no effect."),
-    ("socket.request.max.bytes", "Acts. Set by the node's kafka.request_bytes_max."),
-];
-
-/// The documentation that DescribeConfigs returns.
-pub fn documentation(name: &str) -> &'static str {
-    EFFECTS.iter().find(|row| row.0 == name).map_or(NO_EFFECT, |row| row.1)
 }
 
 /// The config values derived from the node's settings.
@@ -133,8 +95,6 @@ mod tests {
                 assert_eq!(definition.check(default), Ok(()));
             }
         }
-        assert!(EFFECTS.is_sorted_by(|a, b| a.0 < b.0));
-        assert!(EFFECTS.iter().all(|(name, _)| find(name).is_some()));
         assert!(values_of(&Settings::default()).keys().all(|name| find(name).is_some()));
     }
 
@@ -148,5 +108,6 @@ mod tests {
         assert_eq!(code("sasl.kerberos.min.time.before.relogin", true), Err(42));
         assert_eq!(code("background.threads", true), Ok(()));
         assert_eq!(code("a.plug.in", false), Ok(()));
+        assert_eq!(code("listener.name.ssl.ssl.keystore.location", false), Err(40));
     }
 }

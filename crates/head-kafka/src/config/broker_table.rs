@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The public broker configs of Apache Kafka 4.3.1, sorted by name, with defaults, types and update modes.
+//! The public broker configs of Apache Kafka 4.4.0, sorted by name, with defaults, types and update modes.
 //!
-//! Differences from Kafka: `message.max.bytes` is capped at the largest batch size, like the topic config that inherits
-//! it. `listeners` and `listener.security.protocol.map` are read-only, because listeners are fixed at startup.
+//! One difference from Kafka: `listeners` and `listener.security.protocol.map` are read-only, because listeners are
+//! fixed at startup.
 
 use super::broker::Mode;
+use super::broker_support::support_of;
 use super::kind::{INT, LONG, SHORT};
 use super::{Definition, Kind};
-use model::limits::BATCH_BYTES_MAX;
 
 const fn row(name: &'static str, default: Option<&'static str>, kind: Kind, mode: Mode) -> (Definition, Mode) {
-    (Definition::kept(name, default, kind), mode)
+    (Definition::new(name, default, kind, support_of(name)), mode)
 }
 
 pub const TABLE: &[(Definition, Mode)] = &[
@@ -73,6 +73,8 @@ pub const TABLE: &[(Definition, Mode)] = &[
     row("delete.records.purgatory.purge.interval.requests", Some("1"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("delete.topic.enable", Some("true"), Kind::Bool, Mode::ReadOnly),
     row("early.start.listeners", None, Kind::List, Mode::ReadOnly),
+    row("errors.deadletterqueue.auto.create.topics.enable", Some("false"), Kind::Bool, Mode::ClusterWide),
+    row("errors.deadletterqueue.topic.name.prefix", Some("dlq."), Kind::Word, Mode::ClusterWide),
     row("fetch.max.bytes", Some("57671680"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("fetch.purgatory.purge.interval.requests", Some("1000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("follower.fetch.last.tiered.offset.enable", Some("false"), Kind::Bool, Mode::ClusterWide),
@@ -119,6 +121,7 @@ pub const TABLE: &[(Definition, Mode)] = &[
     row("group.share.record.lock.duration.ms", Some("30000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("group.share.session.timeout.ms", Some("45000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("group.streams.assignment.interval.ms", Some("1000"), Kind::Int(0, INT), Mode::ClusterWide),
+    row("group.streams.assignors", Some("sticky"), Kind::List, Mode::ReadOnly),
     row("group.streams.heartbeat.interval.ms", Some("5000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("group.streams.initial.rebalance.delay.ms", Some("3000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("group.streams.max.assignment.interval.ms", Some("15000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
@@ -130,7 +133,9 @@ pub const TABLE: &[(Definition, Mode)] = &[
     row("group.streams.min.heartbeat.interval.ms", Some("5000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("group.streams.min.session.timeout.ms", Some("45000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("group.streams.num.standby.replicas", Some("0"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
+    row("group.streams.rack.aware.assignment.tags", Some(""), Kind::List, Mode::ReadOnly),
     row("group.streams.session.timeout.ms", Some("45000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
+    row("group.streams.topology.description.plugin.class", None, Kind::Class, Mode::ReadOnly),
     row("initial.broker.registration.timeout.ms", Some("60000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("inter.broker.listener.name", None, Kind::Word, Mode::ReadOnly),
     row("kafka.metrics.polling.interval.secs", Some("10"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
@@ -186,6 +191,8 @@ pub const TABLE: &[(Definition, Mode)] = &[
         Mode::ClusterWide,
     ),
     row("log.preallocate", Some("false"), Kind::Bool, Mode::ClusterWide),
+    row("log.remote.copy.lag.bytes", Some("-1"), Kind::Long(-1, LONG), Mode::ClusterWide),
+    row("log.remote.copy.lag.ms", Some("0"), Kind::Long(-1, LONG), Mode::ClusterWide),
     row("log.retention.bytes", Some("-1"), Kind::Long(i64::MIN, LONG), Mode::ClusterWide),
     row("log.retention.check.interval.ms", Some("300000"), Kind::Long(i64::MIN, LONG), Mode::ReadOnly),
     row("log.retention.hours", Some("168"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
@@ -201,9 +208,10 @@ pub const TABLE: &[(Definition, Mode)] = &[
     row("max.connections", Some("2147483647"), Kind::Int(0, INT), Mode::ClusterWide),
     row("max.connections.per.ip", Some("2147483647"), Kind::Int(0, INT), Mode::ClusterWide),
     row("max.connections.per.ip.overrides", Some(""), Kind::Word, Mode::ClusterWide),
+    row("max.decompressed.message.bytes", Some("2147483639"), Kind::Int(1, 2_147_483_639), Mode::ClusterWide),
     row("max.incremental.fetch.session.cache.slots", Some("1000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
     row("max.request.partition.size.limit", Some("2000"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),
-    row("message.max.bytes", Some("1048588"), Kind::Int(0, BATCH_BYTES_MAX as i64), Mode::ClusterWide),
+    row("message.max.bytes", Some("1048588"), Kind::Int(0, INT), Mode::ClusterWide),
     row("metadata.log.dir", None, Kind::Word, Mode::ReadOnly),
     row(
         "metadata.log.max.record.bytes.between.snapshots",
@@ -335,6 +343,8 @@ pub const TABLE: &[(Definition, Mode)] = &[
     row("sasl.login.retry.backoff.ms", Some("100"), Kind::Long(i64::MIN, LONG), Mode::ReadOnly),
     row("sasl.mechanism.controller.protocol", Some("GSSAPI"), Kind::Word, Mode::ReadOnly),
     row("sasl.mechanism.inter.broker.protocol", Some("GSSAPI"), Kind::Word, Mode::PerBroker),
+    row("sasl.oauthbearer.allow.unverified.audience", Some("false"), Kind::Bool, Mode::ReadOnly),
+    row("sasl.oauthbearer.allow.unverified.issuer", Some("false"), Kind::Bool, Mode::ReadOnly),
     row("sasl.oauthbearer.assertion.algorithm", Some("RS256"), Kind::Word, Mode::ReadOnly),
     row("sasl.oauthbearer.assertion.claim.aud", None, Kind::Word, Mode::ReadOnly),
     row("sasl.oauthbearer.assertion.claim.exp.seconds", Some("300"), Kind::Int(i32::MIN as i64, INT), Mode::ReadOnly),

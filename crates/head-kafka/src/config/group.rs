@@ -5,10 +5,12 @@
 //! The lock duration, the delivery limit and the number of locks of share groups have the widest ranges that Kafka's
 //! brokers can be given, because Polylog has no such broker settings.
 
+use super::broker_support::NO_STREAMS_GROUPS;
 use super::change::ConfigError;
 use super::kind::INT;
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
+use contract::support::Support::{Acts, Harmless};
 
 /// Setting this config needs the right to write to the topic, because the kernel checks no dead letter.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -19,92 +21,111 @@ pub const TABLE: &[Definition] = &[
         "consumer.assignment.interval.ms",
         Some("1000"),
         Kind::Int(0, 15_000),
-        "Acts. The least time between two assignments. Unless set, the group assigns at once.",
+        Acts("The least time between two assignments. Unless set, the group assigns at once."),
     ),
     Definition::new(
         "consumer.heartbeat.interval.ms",
         Some("5000"),
         Kind::Int(100, 15_000),
-        "Acts. Unless set, the node's kafka.consumer_heartbeat_ms applies.",
+        Acts("Unless set, the node's kafka.consumer_heartbeat_ms applies."),
     ),
     Definition::new(
         "consumer.session.timeout.ms",
         Some("45000"),
         Kind::Int(45_000, 60_000),
-        "Acts. Unless set, the node's kafka.consumer_session_ms applies.",
+        Acts("Unless set, the node's kafka.consumer_session_ms applies."),
+    ),
+    Definition::new(
+        "errors.deadletterqueue.copy.record.enable",
+        Some("false"),
+        Kind::Bool,
+        Harmless("A dead letter always keeps its key, value and headers, as with true."),
     ),
     Definition::new(
         DEAD_LETTER_TOPIC,
         Some(""),
         Kind::Word,
-        "The topic that gets a share group's rejected and exhausted records. Apache Kafka 4.3 lacks this config.",
+        Acts("The topic that gets a share group's rejected and exhausted records."),
     ),
-    Definition::kept("share.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000)),
+    Definition::new(
+        "share.assignment.interval.ms",
+        Some("1000"),
+        Kind::Int(0, 15_000),
+        Harmless("A share group assigns at once."),
+    ),
     Definition::new(
         "share.auto.offset.reset",
         Some("latest"),
         Kind::OffsetReset,
-        "The first record that a share group gets from a partition that the group has not read before.",
+        Acts("The first record that a share group gets from a partition that the group has not read before."),
     ),
     Definition::new(
         "share.delivery.count.limit",
         Some("5"),
         Kind::Int(2, 25),
-        "A share group gives a record up after this many deliveries.",
+        Acts("A share group gives a record up after this many deliveries."),
     ),
     Definition::new(
         "share.heartbeat.interval.ms",
         Some("5000"),
         Kind::Int(5_000, 15_000),
-        "The time between the heartbeats of a share group's member.",
+        Acts("The time between the heartbeats of a share group's member."),
     ),
     Definition::new(
         "share.isolation.level",
         Some("read_uncommitted"),
         Kind::OneOf(&["read_committed", "read_uncommitted"]),
-        "Whether a share group gets the records of open and aborted transactions. With a dead-letter topic, never.",
+        Acts(
+            "Whether a share group gets the records of open and aborted transactions. With a dead-letter topic, \
+             never.",
+        ),
     ),
     Definition::new(
         "share.order",
         Some("none"),
         Kind::OneOf(&["key", "none"]),
-        "With key, a record waits until the earlier records with its key are settled. Only Polylog has this config.",
+        Acts(
+            "With key, a record waits until the earlier records with its key are settled. Only Polylog has this \
+             config.",
+        ),
     ),
     Definition::new(
         "share.partition.max.record.locks",
         Some("2000"),
         Kind::Int(100, 10_000),
-        "The most records of one partition that a share group's members hold at once.",
+        Acts("The most records of one partition that a share group's members hold at once."),
     ),
     Definition::new(
         "share.record.lock.duration.ms",
         Some("30000"),
         Kind::Int(1_000, 3_600_000),
-        "A record returns to its share group if the member has not acknowledged the record within this time.",
+        Acts("A record returns to its share group if the member has not acknowledged the record within this time."),
     ),
     Definition::new(
         "share.renew.acknowledge.enable",
         Some("true"),
         Kind::Bool,
-        "Whether a share group's members may renew their locks.",
+        Acts("Whether a share group's members may renew their locks."),
     ),
     Definition::new(
         "share.retry.delay.ms",
         Some("0"),
         Kind::Int(0, 86_400_000),
-        "A released record waits this long for its next delivery. Only Polylog has this config.",
+        Acts("A released record waits this long for its next delivery. Only Polylog has this config."),
     ),
     Definition::new(
         "share.session.timeout.ms",
         Some("45000"),
         Kind::Int(45_000, 60_000),
-        "A member leaves its share group after this time without a heartbeat.",
+        Acts("A member leaves its share group after this time without a heartbeat."),
     ),
-    Definition::kept("streams.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000)),
-    Definition::kept("streams.heartbeat.interval.ms", Some("5000"), Kind::Int(5_000, 15_000)),
-    Definition::kept("streams.initial.rebalance.delay.ms", Some("3000"), Kind::Int(0, INT)),
-    Definition::kept("streams.num.standby.replicas", Some("0"), Kind::Int(0, 2)),
-    Definition::kept("streams.session.timeout.ms", Some("45000"), Kind::Int(45_000, 60_000)),
+    Definition::new("streams.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000), NO_STREAMS_GROUPS),
+    Definition::new("streams.assignor.name", None, Kind::Word, NO_STREAMS_GROUPS),
+    Definition::new("streams.heartbeat.interval.ms", Some("5000"), Kind::Int(5_000, 15_000), NO_STREAMS_GROUPS),
+    Definition::new("streams.initial.rebalance.delay.ms", Some("3000"), Kind::Int(0, INT), NO_STREAMS_GROUPS),
+    Definition::new("streams.num.standby.replicas", Some("0"), Kind::Int(0, 2), NO_STREAMS_GROUPS),
+    Definition::new("streams.rack.aware.assignment.tags", Some(""), Kind::List, NO_STREAMS_GROUPS),
+    Definition::new("streams.session.timeout.ms", Some("45000"), Kind::Int(45_000, 60_000), NO_STREAMS_GROUPS),
 ];
 
 /// Looks up a group config by name.
@@ -133,14 +154,13 @@ mod tests {
     fn every_default_is_valid_and_matches_the_broker_config() {
         assert!(TABLE.is_sorted_by(|a, b| a.name < b.name));
         for definition in TABLE {
-            let default = definition.default.expect("every group setting has a default");
-            assert_eq!(definition.check(default), Ok(()));
+            assert_eq!(definition.default.map_or(Ok(()), |default| definition.check(default)), Ok(()));
             if let Some(name) = broker_name(definition.name) {
                 let (broker, _) = crate::config::broker::find(name).expect("the broker's");
                 assert_eq!(broker.default, definition.default, "{name}");
             }
         }
-        assert_eq!(TABLE.iter().filter(|definition| broker_name(definition.name).is_none()).count(), 6);
+        assert_eq!(TABLE.iter().filter(|definition| broker_name(definition.name).is_none()).count(), 8);
         assert_eq!(find("retention.ms").unwrap_err().0.number(), 40);
     }
 }

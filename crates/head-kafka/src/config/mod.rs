@@ -4,19 +4,22 @@
 //! Owns: the tables (`topic.rs`, `broker.rs`, `group.rs`), validation (`kind.rs`) and alteration (`change.rs`).
 //! Must not know: the kernel, or where values are stored.
 //!
-//! Every config of Apache Kafka 4.3.1 is recognised, so admin tools work. Only a few have an effect. `Definition::does`
-//! describes the effect, for DescribeConfigs and for `docs/user/kafka-settings.md`. The other configs are stored and
-//! listed but change nothing.
+//! Every config of Apache Kafka 4.4.0 is recognised, so admin tools work. Its `Definition::support` says whether the
+//! config acts, is harmless or is refused. The checks, DescribeConfigs and `docs/user/kafka-settings.md` use it.
 
+mod batch;
 pub mod broker;
+pub mod broker_support;
 mod broker_table;
 pub mod change;
 pub mod group;
 mod kind;
 pub mod topic;
 
+pub use batch::BatchConfig;
+use contract::support::Support;
 pub use kind::{Kind, reset_duration_ms};
-pub use topic::{BatchRules, TopicConfig};
+pub use topic::TopicConfig;
 
 /// The definition of one config.
 #[derive(Clone, Copy, Debug)]
@@ -25,35 +28,38 @@ pub struct Definition {
     /// `None` if the config has no default.
     pub default: Option<&'static str>,
     pub kind: Kind,
-    /// The config's effect in Polylog. Empty if it has none.
-    pub does: &'static str,
+    pub support: Support,
+    /// The broker config that provides the default of this topic config.
+    pub broker_name: Option<&'static str>,
 }
 
-/// The documentation of a config without effect.
-pub const NO_EFFECT: &str = "Kept and listed. Has no effect, because Polylog lacks the mechanism that it configures.";
-
 impl Definition {
-    const fn kept(name: &'static str, default: Option<&'static str>, kind: Kind) -> Definition {
-        Definition { name, default, kind, does: "" }
+    const fn new(name: &'static str, default: Option<&'static str>, kind: Kind, support: Support) -> Definition {
+        Definition { name, default, kind, support, broker_name: None }
     }
 
-    const fn new(name: &'static str, default: Option<&'static str>, kind: Kind, does: &'static str) -> Definition {
-        Definition { name, default, kind, does }
+    const fn inheriting(self, broker_name: &'static str) -> Definition {
+        Definition { broker_name: Some(broker_name), ..self }
     }
 
-    /// The documentation that DescribeConfigs returns.
-    pub fn documentation(&self) -> &'static str {
-        if self.does.is_empty() { NO_EFFECT } else { self.does }
+    pub fn acts(&self) -> bool {
+        matches!(self.support, Support::Acts(_))
     }
 
     /// Validates a value.
     ///
     /// # Errors
-    /// A message that states the valid values.
+    /// A message that states the valid values, or the reason why Polylog refuses the config.
     pub fn check(&self, value: &str) -> Result<(), String> {
-        match self.kind.takes(value) {
-            true => Ok(()),
-            false => Err(format!("Invalid value {value} for configuration {}: expected {}", self.name, self.kind)),
+        let name = self.name;
+        if !self.kind.takes(value) {
+            return Err(format!("Invalid value {value} for configuration {name}: expected {}", self.kind));
+        }
+        match self.support {
+            Support::Refused(reason) if self.default != Some(value.trim()) => {
+                Err(format!("The configuration {name} would have no effect in Polylog. {reason}"))
+            }
+            Support::Acts(_) | Support::Harmless(_) | Support::Refused(_) => Ok(()),
         }
     }
 }

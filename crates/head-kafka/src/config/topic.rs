@@ -8,166 +8,261 @@ use super::change::{ConfigError, Overrides, Rules};
 use super::kind::{INT, LONG, items};
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
+use contract::support::Support::{self, Acts, Harmless};
 use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const SYNCED: Support = Harmless("Polylog syncs each write before it acknowledges.");
+const NO_FOLLOWERS: Support = Harmless("The storage mode keeps the copies, so no follower fetches from a leader.");
+const TIERED_BY_NODE: Support =
+    Harmless("The node's tier settings decide what stays on its disk. Retention is the same.");
+const SHARED_FILES: Support = Harmless("All partitions share the files and indexes of their shard.");
+
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
+pub const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
+
 /// Every setting of a topic, sorted by name.
 pub const TABLE: &[Definition] = &[
     Definition::new(
-        "cleanup.policy",
+        CLEANUP_POLICY,
         Some("delete"),
         Kind::ListOf(&["compact", "delete"]),
-        "Acts. Without delete, retention removes nothing. With compact, every record needs a key and the latest \
-         record per key is kept. Superseded records are removed once enough of them have moved from memory to \
-         segments.",
-    ),
-    Definition::kept("compression.gzip.level", Some("-1"), Kind::GzipLevel),
-    Definition::kept("compression.lz4.level", Some("9"), Kind::Int(1, 17)),
+        Acts(
+            "Without delete, retention removes nothing. With compact, every record needs a key and the latest \
+             record per key is kept. Superseded records are removed once enough of them have moved from memory to \
+             segments.",
+        ),
+    )
+    .inheriting("log.cleanup.policy"),
+    Definition::new(
+        "compression.gzip.level",
+        Some("-1"),
+        Kind::GzipLevel,
+        Acts("The level for compression.type=gzip."),
+    )
+    .inheriting("compression.gzip.level"),
+    Definition::new(
+        "compression.lz4.level",
+        Some("9"),
+        Kind::Int(1, 17),
+        Harmless("Polylog's lz4 has one level, so only the stored size differs."),
+    )
+    .inheriting("compression.lz4.level"),
     Definition::new(
         "compression.type",
         Some("producer"),
         Kind::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        "Kept and listed. Batches always keep the producer's compression.",
-    ),
-    Definition::kept("compression.zstd.level", Some("3"), Kind::Int(-131_072, 22)),
+        Acts(
+            "The broker recompresses a Kafka producer's batch that has another codec. Records from other protocols \
+             stay uncompressed.",
+        ),
+    )
+    .inheriting("compression.type"),
+    Definition::new(
+        "compression.zstd.level",
+        Some("3"),
+        Kind::Int(-131_072, 22),
+        Acts("The level for compression.type=zstd. Levels above 9 compress like 9."),
+    )
+    .inheriting("compression.zstd.level"),
     Definition::new(
         "confluent.key.schema.validation",
         Some("false"),
         Kind::Bool,
-        "Acts. Every key must carry the id of a schema in the subject TOPIC-key.",
+        Acts("Every key must carry the id of a schema in the subject TOPIC-key."),
     ),
     Definition::new(
         "confluent.value.schema.validation",
         Some("false"),
         Kind::Bool,
-        "Acts. true demands at least schema.validation=id.",
+        Acts("true demands at least schema.validation=id."),
     ),
     Definition::new(
         "delete.retention.ms",
         Some("86400000"),
         Kind::Long(0, LONG),
-        "Acts. How long a tombstone is kept after compaction first finds it to be its key's latest record.",
+        Acts("How long a tombstone is kept after compaction first finds it to be its key's latest record."),
+    )
+    .inheriting("log.cleaner.delete.retention.ms"),
+    Definition::new(
+        "errors.deadletterqueue.group.enable",
+        Some("false"),
+        Kind::Bool,
+        Harmless("Rights decide which topic may take dead letters."),
     ),
-    Definition::kept("file.delete.delay.ms", Some("60000"), Kind::Long(0, LONG)),
-    Definition::kept("flush.messages", Some("9223372036854775807"), Kind::Long(1, LONG)),
-    Definition::kept("flush.ms", Some("9223372036854775807"), Kind::Long(0, LONG)),
-    Definition::kept("follower.replication.throttled.replicas", Some(""), Kind::Replicas),
-    Definition::kept("index.interval.bytes", Some("4096"), Kind::Int(0, INT)),
-    Definition::kept("leader.replication.throttled.replicas", Some(""), Kind::Replicas),
-    Definition::kept("local.retention.bytes", Some("-2"), Kind::Long(-2, LONG)),
-    Definition::kept("local.retention.ms", Some("-2"), Kind::Long(-2, LONG)),
+    Definition::new("file.delete.delay.ms", Some("60000"), Kind::Long(0, LONG), SHARED_FILES)
+        .inheriting("log.segment.delete.delay.ms"),
+    Definition::new("flush.messages", Some("9223372036854775807"), Kind::Long(1, LONG), SYNCED)
+        .inheriting("log.flush.interval.messages"),
+    Definition::new("flush.ms", Some("9223372036854775807"), Kind::Long(0, LONG), SYNCED)
+        .inheriting("log.flush.interval.ms"),
+    Definition::new("follower.replication.throttled.replicas", Some(""), Kind::Replicas, NO_FOLLOWERS),
+    Definition::new("index.interval.bytes", Some("4096"), Kind::Int(0, INT), SHARED_FILES)
+        .inheriting("log.index.interval.bytes"),
+    Definition::new("leader.replication.throttled.replicas", Some(""), Kind::Replicas, NO_FOLLOWERS),
+    Definition::new("local.retention.bytes", Some("-2"), Kind::Long(-2, LONG), TIERED_BY_NODE)
+        .inheriting("log.local.retention.bytes"),
+    Definition::new("local.retention.ms", Some("-2"), Kind::Long(-2, LONG), TIERED_BY_NODE)
+        .inheriting("log.local.retention.ms"),
     Definition::new(
         "max.compaction.lag.ms",
         Some("9223372036854775807"),
         Kind::Long(1, LONG),
-        "Acts. A record older than this forces a compaction, whatever the dirty ratio.",
-    ),
+        Acts("A record older than this forces a compaction, whatever the dirty ratio."),
+    )
+    .inheriting("log.cleaner.max.compaction.lag.ms"),
+    Definition::new(
+        "max.decompressed.message.bytes",
+        Some("2147483639"),
+        Kind::Int(1, 2_147_483_639),
+        Acts("The largest record in a compressed batch. A whole batch may decompress to 64 MiB."),
+    )
+    .inheriting("max.decompressed.message.bytes"),
     Definition::new(
         "max.message.bytes",
         Some("1048588"),
-        Kind::Int(0, BATCH_BYTES_MAX as i64),
-        "Acts. Largest batch of records; at most 16 MiB.",
-    ),
+        Kind::Int(0, INT),
+        Acts("The largest batch. A value above 16 MiB is accepted with a warning in the log, and acts like 16 MiB."),
+    )
+    .inheriting("message.max.bytes"),
     Definition::new(
         "message.timestamp.after.max.ms",
         Some("3600000"),
         Kind::Long(0, LONG),
-        "Acts. How far ahead of the broker's clock a record's time may be.",
-    ),
+        Acts("How far ahead of the broker's clock a record's time may be."),
+    )
+    .inheriting("log.message.timestamp.after.max.ms"),
     Definition::new(
         "message.timestamp.before.max.ms",
         Some("9223372036854775807"),
         Kind::Long(0, LONG),
-        "Acts. How far behind the broker's clock a record's time may be.",
-    ),
+        Acts("How far behind the broker's clock a record's time may be."),
+    )
+    .inheriting("log.message.timestamp.before.max.ms"),
     Definition::new(
         "message.timestamp.type",
         Some("CreateTime"),
         Kind::OneOf(&["CreateTime", "LogAppendTime"]),
-        "Acts. Selects the producer's or the broker's clock for record timestamps.",
-    ),
+        Acts("Selects the producer's or the broker's clock for record timestamps."),
+    )
+    .inheriting("log.message.timestamp.type"),
     Definition::new(
         "min.cleanable.dirty.ratio",
         Some("0.5"),
         Kind::Double(0.0, 1.0),
-        "Acts. The share of stored bytes that must be uncompacted before a compaction starts.",
-    ),
+        Acts("The share of stored bytes that must be uncompacted before a compaction starts."),
+    )
+    .inheriting("log.cleaner.min.cleanable.ratio"),
     Definition::new(
         "min.compaction.lag.ms",
         Some("0"),
         Kind::Long(0, LONG),
-        "Acts. A record younger than this is not compacted away.",
-    ),
+        Acts("A record younger than this is not compacted away."),
+    )
+    .inheriting("log.cleaner.min.compaction.lag.ms"),
     Definition::new(
         MIN_IN_SYNC,
         Some("1"),
         Kind::Int(1, INT),
-        "With --peers, a majority syncs each write, and a higher value is refused. Otherwise no effect.",
-    ),
+        Acts(
+            "With --peers, a majority syncs each write, and a higher value is refused. Otherwise the disk or the \
+             bucket has each write, whatever the value.",
+        ),
+    )
+    .inheriting("min.insync.replicas"),
     Definition::new(
         "overload.wait.ms",
         Some("-1"),
         Kind::Int(-1, INT),
-        "Acts on every protocol. Under overload, a publish is refused after this time; -1 waits without a limit.",
+        Acts("Under overload, a publish of any protocol is refused after this time; -1 waits without a limit."),
     ),
     Definition::new(
         "placement.pool",
         Some(""),
         Kind::Word,
-        "Acts. New partitions go to the shards of this pool; empty means the vhost's pool. Only administrators set it.",
+        Acts(
+            "New partitions go to the shards of this pool; empty means the vhost's pool. Only administrators set \
+             it.",
+        ),
     ),
     Definition::new(
         "polylog.ack",
         Some("synced"),
         Kind::OneOf(&["synced", "written"]),
-        "Acts on every protocol. With written, a publish is acknowledged before the sync, so a power cut can lose the \
-         newest records. Refused in bucket mode.",
+        Acts(
+            "With written, a publish of any protocol is acknowledged before the sync, so a power cut can lose the \
+             newest records. Refused in bucket mode.",
+        ),
     ),
-    Definition::kept("preallocate", Some("false"), Kind::Bool),
-    Definition::kept("remote.log.copy.disable", Some("false"), Kind::Bool),
-    Definition::kept("remote.log.delete.on.disable", Some("false"), Kind::Bool),
+    Definition::new("preallocate", Some("false"), Kind::Bool, SHARED_FILES).inheriting("log.preallocate"),
+    Definition::new("remote.copy.lag.bytes", Some("-1"), Kind::Long(-1, LONG), TIERED_BY_NODE)
+        .inheriting("log.remote.copy.lag.bytes"),
+    Definition::new("remote.copy.lag.ms", Some("0"), Kind::Long(-1, LONG), TIERED_BY_NODE)
+        .inheriting("log.remote.copy.lag.ms"),
+    Definition::new("remote.log.copy.disable", Some("false"), Kind::Bool, TIERED_BY_NODE),
+    Definition::new("remote.log.delete.on.disable", Some("false"), Kind::Bool, TIERED_BY_NODE),
     Definition::new(
-        "remote.storage.enable",
+        REMOTE_STORAGE,
         Some("false"),
         Kind::Bool,
-        "true is rejected, as by a Kafka broker without tiered storage.",
+        Acts(
+            "A node with a bucket accepts true, and moves the history of every topic there. Any other node refuses \
+             true, as Kafka does without tiered storage.",
+        ),
     ),
     Definition::new(
         "retention.bytes",
         Some("-1"),
         Kind::Long(i64::MIN, LONG),
-        "Acts. The oldest records of a partition beyond this size are removed; a negative value means no size limit.",
-    ),
+        Acts("The oldest records of a partition beyond this size are removed; a negative value means no size limit."),
+    )
+    .inheriting("log.retention.bytes"),
     Definition::new(
         "retention.ms",
         Some("604800000"),
         Kind::Long(-1, LONG),
-        "Acts. Records older than this are removed; -1 means no time limit.",
-    ),
+        Acts("Records older than this are removed; -1 means no time limit."),
+    )
+    .inheriting("log.retention.ms"),
     Definition::new(
         "schema.subject",
         Some(""),
         Kind::Word,
-        "Acts. The registry's subject for schema.validation; empty means TOPIC-value.",
+        Acts("The registry's subject for schema.validation; empty means TOPIC-value."),
     ),
     Definition::new(
         "schema.validation",
         Some("none"),
         Kind::OneOf(&["none", "id", "full"]),
-        "Acts on every protocol. With id, a value must carry the id of one of the subject's schemas. With full, a \
-         value must fit that schema, or without an id the latest schema.",
+        Acts(
+            "With id, a value from any protocol must carry the id of one of the subject's schemas. With full, a \
+             value must fit that schema, or without an id the latest schema.",
+        ),
     ),
-    Definition::kept("segment.bytes", Some("1073741824"), Kind::Int(1_048_576, INT)),
-    Definition::kept("segment.index.bytes", Some("10485760"), Kind::Int(4, INT)),
-    Definition::kept("segment.jitter.ms", Some("0"), Kind::Long(0, LONG)),
+    Definition::new("segment.bytes", Some("1073741824"), Kind::Int(1_048_576, INT), SHARED_FILES)
+        .inheriting("log.segment.bytes"),
+    Definition::new("segment.index.bytes", Some("10485760"), Kind::Int(4, INT), SHARED_FILES)
+        .inheriting("log.index.size.max.bytes"),
+    Definition::new("segment.jitter.ms", Some("0"), Kind::Long(0, LONG), SHARED_FILES).inheriting("log.roll.jitter.ms"),
     Definition::new(
         "segment.ms",
         Some("604800000"),
         Kind::Long(1, LONG),
-        "Acts on compacted topics only: older records move from memory to segments, where they can be compacted.",
-    ),
-    Definition::kept("unclean.leader.election.enable", Some("false"), Kind::Bool),
+        Acts(
+            "In a compacted topic, older records move from memory to segments, where they can be compacted. \
+             Retention needs no such step.",
+        ),
+    )
+    .inheriting("log.roll.ms"),
+    Definition::new(
+        "unclean.leader.election.enable",
+        Some("false"),
+        Kind::Bool,
+        Harmless("Polylog never elects a replica that lacks acknowledged records."),
+    )
+    .inheriting("unclean.leader.election.enable"),
 ];
 
 /// Looks up a topic config by name.
@@ -186,42 +281,6 @@ type Find = fn(&str) -> Result<Option<&'static Definition>, ConfigError>;
 /// The rules for altering topic configs.
 pub const RULES: Rules<Find> = Rules { find, wrong_value: ErrorCode::InvalidConfig };
 
-/// The broker config that provides a topic config's default, if any.
-pub fn broker_name(name: &str) -> Option<&'static str> {
-    BROKER_NAMES.iter().find(|row| row.0 == name).map(|row| row.1)
-}
-
-const BROKER_NAMES: &[(&str, &str)] = &[
-    ("cleanup.policy", "log.cleanup.policy"),
-    ("compression.gzip.level", "compression.gzip.level"),
-    ("compression.lz4.level", "compression.lz4.level"),
-    ("compression.type", "compression.type"),
-    ("compression.zstd.level", "compression.zstd.level"),
-    ("delete.retention.ms", "log.cleaner.delete.retention.ms"),
-    ("file.delete.delay.ms", "log.segment.delete.delay.ms"),
-    ("flush.messages", "log.flush.interval.messages"),
-    ("flush.ms", "log.flush.interval.ms"),
-    ("index.interval.bytes", "log.index.interval.bytes"),
-    ("local.retention.bytes", "log.local.retention.bytes"),
-    ("local.retention.ms", "log.local.retention.ms"),
-    ("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
-    ("max.message.bytes", "message.max.bytes"),
-    ("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms"),
-    ("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms"),
-    ("message.timestamp.type", "log.message.timestamp.type"),
-    ("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio"),
-    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"),
-    ("min.insync.replicas", "min.insync.replicas"),
-    ("preallocate", "log.preallocate"),
-    ("retention.bytes", "log.retention.bytes"),
-    ("retention.ms", "log.retention.ms"),
-    ("segment.bytes", "log.segment.bytes"),
-    ("segment.index.bytes", "log.index.size.max.bytes"),
-    ("segment.jitter.ms", "log.roll.jitter.ms"),
-    ("segment.ms", "log.roll.ms"),
-    ("unclean.leader.election.enable", "unclean.leader.election.enable"),
-];
-
 /// The source of a value, with the protocol's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -231,11 +290,6 @@ pub enum Source {
     Default = 5,
 }
 
-pub const MIN_IN_SYNC: &str = "min.insync.replicas";
-
-/// The topic configs that inherit their default from a dynamic broker config.
-pub const INHERITED: [&str; 3] = ["max.message.bytes", "retention.bytes", "retention.ms"];
-
 /// Defaults from dynamic broker configs, keyed by topic config name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Defaults(Arc<BTreeMap<&'static str, (Arc<str>, Source)>>);
@@ -243,17 +297,27 @@ pub struct Defaults(Arc<BTreeMap<&'static str, (Arc<str>, Source)>>);
 impl Defaults {
     /// `broker` and `all_brokers` look up per-broker and cluster-wide values by broker config name.
     pub fn of<'a>(broker: impl Fn(&str) -> Option<&'a str>, all_brokers: impl Fn(&str) -> Option<&'a str>) -> Defaults {
-        let given = |name: &str| {
-            let name = broker_name(name)?;
+        let given = |definition: &Definition| {
+            let name = definition.broker_name?;
             let for_all = || all_brokers(name).map(|value| (Arc::from(value), Source::AllBrokers));
-            broker(name).map(|value| (Arc::from(value), Source::Broker)).or_else(for_all)
+            Some((definition.name, broker(name).map(|value| (Arc::from(value), Source::Broker)).or_else(for_all)?))
         };
-        Defaults(Arc::new(INHERITED.into_iter().filter_map(|name| Some((name, given(name)?))).collect()))
+        Defaults(Arc::new(TABLE.iter().filter_map(given).collect()))
     }
 
-    /// Whether altering this broker config changes a topic default.
+    /// Whether altering this broker config changes how topics behave.
     pub fn are_changed_by(broker_setting: &str) -> bool {
-        INHERITED.iter().any(|name| broker_name(name) == Some(broker_setting))
+        TABLE.iter().any(|definition| definition.acts() && definition.broker_name == Some(broker_setting))
+    }
+
+    /// These defaults, but for the topic config `name`.
+    #[must_use]
+    pub fn without(&self, name: &str) -> Defaults {
+        let mut others = self.clone();
+        if self.0.contains_key(name) {
+            Arc::make_mut(&mut others.0).remove(name);
+        }
+        others
     }
 }
 
@@ -262,38 +326,6 @@ impl Defaults {
 pub struct TopicConfig {
     given: Arc<[(Arc<str>, Arc<str>)]>,
     defaults: Defaults,
-}
-
-/// The configs that judge each produced batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchRules {
-    pub has_log_append_time: bool,
-    pub is_compacted: bool,
-    /// See [`TopicConfig::timestamp_window_ms`].
-    pub timestamp_window_ms: (i64, i64),
-}
-
-impl BatchRules {
-    const DEFAULT: BatchRules =
-        BatchRules { has_log_append_time: false, is_compacted: false, timestamp_window_ms: (i64::MAX, 3_600_000) };
-
-    /// Every batch asks, so a topic that overrides none of these configs skips the table and its parsing.
-    pub fn stored(stored: &Arc<[(Arc<str>, Arc<str>)]>) -> BatchRules {
-        let is_rule = |name: &str| name == "cleanup.policy" || name.starts_with("message.timestamp.");
-        if stored.iter().any(|(name, _)| is_rule(name)) {
-            BatchRules::of(&TopicConfig::stored(stored))
-        } else {
-            BatchRules::DEFAULT
-        }
-    }
-
-    fn of(config: &TopicConfig) -> BatchRules {
-        BatchRules {
-            has_log_append_time: config.has_log_append_time(),
-            is_compacted: config.is_compacted(),
-            timestamp_window_ms: config.timestamp_window_ms(),
-        }
-    }
 }
 
 impl TopicConfig {
@@ -323,11 +355,6 @@ impl TopicConfig {
     pub fn of(given: &Overrides) -> Result<TopicConfig, String> {
         let given = given.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let config = TopicConfig { given, defaults: Defaults::default() };
-        if config.value("remote.storage.enable").trim().eq_ignore_ascii_case("true") {
-            return Err(
-                "Tiered storage functionality is disabled in the broker: remote.storage.enable stays false".into()
-            );
-        }
         let min_ms = config.number("min.compaction.lag.ms");
         let max_ms = config.number("max.compaction.lag.ms");
         if min_ms > max_ms {
@@ -356,6 +383,13 @@ impl TopicConfig {
         &self.given
     }
 
+    /// The broker's values for the configs that act and that the topic does not set.
+    pub fn inherited(&self) -> impl Iterator<Item = (&'static str, &Arc<str>)> {
+        let is_inherited =
+            |name: &str| self.given_value(name).is_none() && named(TABLE, name).is_some_and(Definition::acts);
+        self.defaults.0.iter().filter(move |(name, _)| is_inherited(name)).map(|(name, (value, _))| (*name, value))
+    }
+
     /// Every config with its effective value and source.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
         TABLE.iter().map(|definition| match (self.given_value(definition.name), self.defaults.0.get(definition.name)) {
@@ -371,14 +405,10 @@ impl TopicConfig {
         Some(&self.given[at].1)
     }
 
-    /// The value that the topic or a broker sets. Every batch asks this way, which spares a search for the default.
-    fn chosen_value(&self, name: &str) -> Option<&str> {
-        self.given_value(name).or_else(|| self.defaults.0.get(name).map(|(value, _)| &**value))
-    }
-
     fn value(&self, name: &str) -> &str {
-        let default = || named(TABLE, name).and_then(|definition| definition.default).unwrap_or("");
-        self.chosen_value(name).unwrap_or_else(default)
+        let inherited = || self.defaults.0.get(name).map(|(value, _)| &**value);
+        let default = || named(TABLE, name)?.default;
+        self.given_value(name).or_else(inherited).or_else(default).unwrap_or("")
     }
 
     fn number(&self, name: &str) -> i64 {
@@ -386,12 +416,12 @@ impl TopicConfig {
     }
 
     fn has_policy(&self, policy: &str) -> bool {
-        items(self.value("cleanup.policy")).any(|word| word == policy)
+        items(self.value(CLEANUP_POLICY)).any(|word| word == policy)
     }
 
     /// Whether the topic is compacted, so that every record needs a key.
     pub fn is_compacted(&self) -> bool {
-        self.chosen_value("cleanup.policy").is_some_and(|policy| items(policy).any(|word| word == "compact"))
+        self.has_policy("compact")
     }
 
     /// The minimum age before a record may be compacted, and the age that forces compaction.
@@ -426,19 +456,9 @@ impl TopicConfig {
         self.has_policy("delete").then(|| u64::try_from(self.number("retention.bytes")).ok()).flatten()
     }
 
-    /// Largest batch.
+    /// The largest batch that the topic allows and Polylog can store.
     pub fn batch_bytes_max(&self) -> u32 {
-        u32::try_from(self.number("max.message.bytes")).unwrap_or(0)
-    }
-
-    /// Whether the broker's clock stamps the batches.
-    pub fn has_log_append_time(&self) -> bool {
-        self.chosen_value("message.timestamp.type").is_some_and(|kind| kind.trim() == "LogAppendTime")
-    }
-
-    /// How far a record's timestamp may lie (before, after) the broker's clock, in milliseconds.
-    pub fn timestamp_window_ms(&self) -> (i64, i64) {
-        (self.number("message.timestamp.before.max.ms"), self.number("message.timestamp.after.max.ms"))
+        self.number("max.message.bytes").clamp(0, BATCH_BYTES_MAX as i64) as u32
     }
 }
 
@@ -452,29 +472,14 @@ mod tests {
     }
 
     #[test]
-    fn the_short_way_to_the_batch_rules_agrees_with_the_table() {
-        let overrides = [
-            ("retention.ms", "1"),
-            ("cleanup.policy", "compact"),
-            ("message.timestamp.type", "LogAppendTime"),
-            ("message.timestamp.before.max.ms", "1"),
-            ("message.timestamp.after.max.ms", "1"),
-        ];
-        for (name, value) in overrides {
-            let config = check(name, value).unwrap();
-            assert_eq!(BatchRules::stored(config.given()), BatchRules::of(&config), "{name}");
-        }
-    }
-
-    #[test]
     fn every_default_is_valid() {
         for definition in TABLE {
             let default = definition.default.expect("every topic setting has a default");
             assert!(check(definition.name, default).is_ok(), "{}", definition.name);
         }
         assert!(TABLE.is_sorted_by(|a, b| a.name < b.name));
-        for (name, broker_name) in BROKER_NAMES {
-            assert!(named(TABLE, name).is_some() && broker::find(broker_name).is_some(), "{name} {broker_name}");
+        for broker_name in TABLE.iter().filter_map(|definition| definition.broker_name) {
+            assert!(broker::find(broker_name).is_some(), "{broker_name}");
         }
     }
 
@@ -486,8 +491,7 @@ mod tests {
             "Invalid value soon for configuration retention.ms: expected a whole number from -1"
         );
         assert!(check("cleanup.policy", "delete,shred").is_err());
-        assert!(check("remote.storage.enable", "true").is_err(), "there is no second tier");
-        assert!(check("max.message.bytes", "99999999").is_err(), "no batch can be that large");
+        assert_eq!(check("max.message.bytes", "99999999").unwrap().batch_bytes_max(), 16 << 20);
         assert!(check("segment.bytes", "1024").is_err());
         let lags = [("min.compaction.lag.ms", Some("9")), ("max.compaction.lag.ms", Some("5"))];
         assert!(TopicConfig::check(lags.into_iter()).is_err(), "together they make no sense");
@@ -508,7 +512,7 @@ mod tests {
     #[test]
     fn all_settings_are_listed_with_where_they_come_from() {
         let config = check("retention.ms", "5").unwrap();
-        assert_eq!(config.all().count(), 40);
+        assert_eq!(config.all().count(), 44);
         assert!(config.all().any(|row| row == ("retention.ms", "5", Source::Topic)));
         assert!(config.all().any(|row| row == ("retention.bytes", "-1", Source::Default)));
     }
@@ -519,17 +523,17 @@ mod tests {
         let all_brokers = |name: &str| match name {
             "log.retention.bytes" => Some("8"),
             "log.retention.ms" => Some("9"),
-            "log.cleanup.policy" => Some("compact"),
+            "log.cleanup.policy" => Some("compact,delete"),
             _ => None,
         };
         let defaults = Defaults::of(broker, all_brokers);
         let config = TopicConfig::none().under(&defaults);
         assert_eq!((config.retention_bytes(), config.retention_ms()), (Some(7), Some(9)));
-        assert!(!config.is_compacted(), "not one of those");
+        assert!(config.is_compacted());
         assert!(config.all().any(|row| row == ("retention.bytes", "7", Source::Broker)));
         assert!(config.all().any(|row| row == ("retention.ms", "9", Source::AllBrokers)));
         let config = check("retention.ms", "5").unwrap().under(&defaults);
         assert_eq!(config.retention_ms(), Some(5));
-        assert!(Defaults::are_changed_by("message.max.bytes") && !Defaults::are_changed_by("log.cleanup.policy"));
+        assert!(Defaults::are_changed_by("log.cleanup.policy") && !Defaults::are_changed_by("log.preallocate"));
     }
 }

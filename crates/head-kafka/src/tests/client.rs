@@ -287,7 +287,7 @@ impl Client {
         }
     }
 
-    fn placement(&self, topic: &str, index: usize) -> Placement {
+    pub fn placement(&self, topic: &str, index: usize) -> Placement {
         self.kernel.topic(topic).unwrap().partitions[index]
     }
 }

@@ -14,8 +14,9 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
     MetadataRequest,
 };
-use kernel::Reply;
+use kernel::api::command::AlterTopic;
 use kernel::api::error::AlterError;
+use kernel::{Command, Reply};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -401,6 +402,53 @@ fn a_default_given_to_the_broker_acts_upon_every_topic_without_a_value_of_its_ow
             assert_eq!(change(&mut client, BROKER, "", &[("message.max.bytes", SET, Some(wrong))]), 42);
         }
     }
+}
+
+#[test]
+fn the_brokers_cleanup_policy_and_timestamps_reach_kafkas_topics_and_spare_dead_letters() {
+    let keyless = model::batch::build(&[model::batch::NewRecord::default()], model::batch::Numbering::NONE);
+    for mut client in clients() {
+        client.make_topic("old", 1);
+        client.make_topic("dead", 1);
+        let catalog = client.kernel.catalog();
+        let who = client.kernel.ctx.as_system();
+        let dead = catalog.by_name(&who, "dead").unwrap();
+        let alter = AlterTopic { settings: dead.settings.with_sources(["old"]), ..crate::map::unaltered(dead) };
+        let altered = client.call_shard(catalog.home_shard(who.namespace), Command::AlterTopic(alter));
+        assert!(matches!(altered, Reply::Altered(Ok(_))), "{altered:?}");
+
+        let set =
+            [("log.cleanup.policy", SET, Some("compact")), ("log.message.timestamp.type", SET, Some("LogAppendTime"))];
+        assert_eq!(change(&mut client, BROKER, "", &set), 0);
+        client.make_topic("new", 1);
+        assert_eq!(change(&mut client, TOPIC, "dead", &[("segment.ms", SET, Some("5"))]), 0);
+        restart(&mut client);
+        let produce = |client: &mut Client, topic: &str, records: &bytes::Bytes| {
+            let answer = client.call(9, &produce_request(topic, 0, -1, Some(records.clone())));
+            let answer = &answer.responses[0].partition_responses[0];
+            (answer.error_code, answer.log_append_time_ms > 0)
+        };
+        for topic in ["old", "new"] {
+            assert_eq!(value(&mut client, TOPIC, topic, "cleanup.policy"), some("compact", 3));
+            assert_eq!(produce(&mut client, topic, keyless.bytes()), (87, false), "{topic}");
+            assert_eq!(produce(&mut client, topic, &batch_of(&["v"])), (0, true), "{topic}");
+        }
+        assert_eq!(value(&mut client, TOPIC, "dead", "cleanup.policy"), some("delete", 5));
+        assert_eq!(produce(&mut client, "dead", keyless.bytes()), (0, true));
+
+        let unset = set.map(|(name, ..)| (name, DELETE, None));
+        assert_eq!(change(&mut client, BROKER, "", &unset), 0);
+        assert_eq!(produce(&mut client, "old", keyless.bytes()), (0, false));
+    }
+}
+
+#[test]
+fn a_broker_config_without_effect_is_refused_in_words() {
+    let mut client = clients().next().unwrap();
+    let answer = client.call(1, &change_request(BROKER, "0", &[("max.connections", SET, Some("5"))]));
+    assert_eq!(answer.responses[0].error_code, 42);
+    assert!(answer.responses[0].error_message.as_ref().unwrap().contains("Set the node's connections.max"));
+    assert_eq!(change(&mut client, BROKER, "0", &[("max.connections", SET, Some("2147483647"))]), 0, "the default");
 }
 
 #[test]

@@ -18,5 +18,6 @@ mod session;
 mod settings_page;
 mod shards;
 mod share;
+mod support;
 mod test_kernel;
 mod topics;

@@ -8,10 +8,13 @@ use contract::{Session, Stream};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use kernel::api::command::{Isolation, Read};
 use kernel::api::error::PublishError;
 use kernel::api::reply::Published;
+use kernel::catalog::Placement;
 use kernel::{Command, Reply};
-use model::batch::{CRC_START, Header};
+use model::batch::{self, Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering};
+use model::compression::Compression;
 use model::{Offset, crc};
 use std::fmt::Debug;
 use std::str::FromStr;
@@ -291,7 +294,6 @@ fn record_times_far_from_the_clock_are_refused() {
 
 #[test]
 fn a_compacted_topic_takes_only_records_with_keys() {
-    use model::batch::{self, NewRecord, Numbering};
     let mut client = Client::new();
     client.make_topic_with("t", 1, &[("cleanup.policy", "compact")]);
     let record =
@@ -306,7 +308,6 @@ fn a_compacted_topic_takes_only_records_with_keys() {
 
 #[test]
 fn keyless_records_are_listed_up_to_a_limit() {
-    use model::batch::{self, NewRecord, Numbering};
     let mut client = Client::new();
     client.make_topic_with("t", 1, &[("cleanup.policy", "compact")]);
     let mut listed = |count: usize| -> Vec<i32> {
@@ -349,4 +350,119 @@ fn a_topic_deleted_during_a_produce_by_id_is_an_unknown_id() {
         let answer = client.call(version, &request);
         assert_eq!(answer.responses[0].partition_responses[0].error_code, code, "version {version}");
     }
+}
+
+/// Batches of three records that the head validates itself, and that it leaves to the shard.
+fn small_and_large(compression: Compression, numbering: Numbering) -> [Batch; 2] {
+    [100, crate::map::INFLATED_HERE_MAX].map(|value_bytes| {
+        let record = |ago_ms: u64| NewRecord {
+            timestamp_ms: (WALL_MS - ago_ms) as i64,
+            value: Some(vec![b'v'; value_bytes].into()),
+            ..NewRecord::default()
+        };
+        batch::compressed(&batch::build(&[2_000, 3_000, 1_000].map(record), numbering), compression).unwrap()
+    })
+}
+
+fn edited(batch: &Batch, edit: impl FnOnce(&mut [u8])) -> Option<Bytes> {
+    let mut bytes = batch.bytes().to_vec();
+    edit(&mut bytes);
+    let crc = crc::crc32c(&bytes[CRC_START..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    Some(bytes.into())
+}
+
+fn first_stored(client: &Client, topic: &str, from: i64) -> (Bytes, Header) {
+    let Placement { shard, partition, .. } = client.placement(topic, 0);
+    let from = Offset(from as u64);
+    let read = Read { partition, from, bytes_max: 1, isolation: Isolation::High, leader_epoch: None, watch: None };
+    let Reply::Read(Ok(read)) = client.call_shard(shard, Command::Read(read)) else { panic!("a read") };
+    let header = Header::read(&read.chunks[0]).unwrap();
+    (read.chunks[0].slice(..header.bytes), header)
+}
+
+#[test]
+fn a_compressed_batch_is_compared_with_its_header_whoever_decompresses_it() {
+    let mut client = Client::with_topic("t", 1);
+    for compression in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+        for batch in small_and_large(compression, Numbering::NONE) {
+            let high_watermark = client.high_watermark("t", 0);
+            let damaged = edited(&batch, |bytes| bytes[HEADER_BYTES..].fill(7));
+            let miscounted = edited(&batch, |bytes| (bytes[26], bytes[60]) = (1, 2));
+            let future = edited(&batch, |bytes| bytes[27..35].copy_from_slice(&(WALL_MS + 3_599_001).to_be_bytes()));
+            let codes = [damaged, miscounted, future].map(|records| refused(&mut client, records));
+            assert_eq!(codes, [87, 87, 32], "{compression:?}");
+
+            let timeless = edited(&batch, |bytes| bytes[35..43].fill(0xff));
+            let answer = only(client.call(9, &produce_request("t", 0, -1, timeless)));
+            assert_eq!((answer.error_code, answer.base_offset), (0, high_watermark as i64));
+            let (stored, _) = first_stored(&client, "t", answer.base_offset);
+            assert_eq!(stored[CRC_START - 4..], batch.bytes()[CRC_START - 4..], "{compression:?}");
+        }
+    }
+}
+
+#[test]
+fn a_topic_stores_its_own_codec_and_keeps_the_order_of_pipelined_batches() {
+    let mut client = Client::new();
+    client.make_topic_with("t", 1, &[("compression.type", "zstd")]);
+    let [gzip, _] = small_and_large(Compression::Gzip, Numbering::NONE);
+    let [zstd, _] = small_and_large(Compression::Zstd, Numbering::NONE);
+    for batch in [&gzip, &zstd] {
+        client.write(9, 9, &produce_request("t", 0, -1, Some(batch.bytes().clone())));
+    }
+    client.run();
+    for base_offset in [0, 3] {
+        assert_eq!(only(client.receive::<ProduceRequest>(9).unwrap().1).base_offset, base_offset);
+        let (stored, header) = first_stored(&client, "t", base_offset);
+        assert_eq!(header.compression(), Some(Compression::Zstd));
+        assert_eq!(batch::inflate(&stored, &header), batch::inflate(gzip.bytes(), gzip.header()));
+    }
+}
+
+#[test]
+fn the_retry_of_a_stored_batch_succeeds_under_stricter_rules() {
+    use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let mut client = Client::with_topic("t", 1);
+    let numbered = |base_sequence| Numbering {
+        producer_id: model::ProducerId(1),
+        producer_epoch: model::ProducerEpoch(0),
+        base_sequence,
+    };
+    let [small, _] = small_and_large(Compression::Zstd, numbered(0));
+    let [_, large] = small_and_large(Compression::Zstd, numbered(3));
+    let produce = |client: &mut Client, batch: &Batch| {
+        let answer = only(client.call(9, &produce_request("t", 0, -1, Some(batch.bytes().clone()))));
+        (answer.error_code, answer.base_offset)
+    };
+    assert_eq!([produce(&mut client, &small), produce(&mut client, &large)], [(0, 0), (0, 3)]);
+
+    let limit =
+        AlterableConfig::default().with_name(text("max.decompressed.message.bytes")).with_value(Some(text("9")));
+    let topic = AlterConfigsResource::default().with_resource_type(2).with_resource_name(text("t"));
+    let request =
+        kafka_protocol::messages::AlterConfigsRequest::default().with_resources(vec![topic.with_configs(vec![limit])]);
+    assert_eq!(client.call(2, &request).responses[0].error_code, 0);
+    assert_eq!([produce(&mut client, &small), produce(&mut client, &large)], [(0, 0), (0, 3)]);
+    for new in small_and_large(Compression::Zstd, numbered(6)) {
+        assert_eq!(produce(&mut client, &new), (87, -1));
+    }
+}
+
+#[test]
+fn a_limit_above_16_mib_is_accepted_and_only_a_batch_that_large_is_refused() {
+    let mut client = Client::new();
+    client.make_topic_with("t", 1, &[("max.message.bytes", "52428800")]);
+    client.produce("t", 0, &[&"v".repeat(2 << 20)]);
+    assert_eq!(refused(&mut client, Some(batch_of(&[&"v".repeat(16 << 20)]))), 10);
+}
+
+#[test]
+fn kafkas_internal_topics_are_neither_created_nor_written() {
+    use kafka_protocol::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
+    let mut client = Client::new();
+    let asked = MetadataRequestTopic::default().with_name(Some(text("__consumer_offsets").into()));
+    assert_eq!(client.call(9, &MetadataRequest::default().with_topics(Some(vec![asked]))).topics[0].error_code, 17);
+    let request = produce_request("__consumer_offsets", 0, -1, Some(batch_of(&["v"])));
+    assert_eq!(only(client.call(9, &request)).error_code, 17);
 }

@@ -2,17 +2,16 @@
 //! Checks that `docs/user/kafka-settings.md` matches the tables in `config/`. `UPDATE_EXPECT=1` regenerates the page.
 
 use crate::config::broker::{self, Mode};
-use crate::config::topic::Defaults;
-use crate::config::{Definition, Kind, group, topic};
+use crate::config::{Definition, group, topic};
 use std::fmt::Write;
 use std::path::Path;
 
 const HEAD: &str = "\
 # Kafka's settings
 
-This page is generated from the broker's tables. Polylog knows every config of Apache Kafka 4.3.1, with its default and
-type. **Acts** in the last column marks the few configs that have an effect. All other configs are validated, stored and
-listed, but change nothing. `DescribeConfigs` returns the same text as each config's documentation.
+Look up what a topic, broker or group config of Apache Kafka 4.4.0 does in Polylog. Each config **acts**, is **refused**
+in words unless it has Kafka's default, or is **harmless here** for the stated reason. This page is generated from the
+broker's own tables, and `DescribeConfigs` returns the same text as each config's documentation.
 
 Any admin client can read and alter configs: `kafka-configs`, `Admin.incrementalAlterConfigs`, `polylog topic alter`. An
 unknown topic or group config, or an invalid value, rejects all changes to that resource. The error is Apache Kafka's:
@@ -22,42 +21,40 @@ INVALID_CONFIG (40) for topics and groups, INVALID_REQUEST (42) for the broker.
 const TOPICS: &str = "
 ## Topics
 
-A topic uses its override (`DYNAMIC_TOPIC_CONFIG`), or else the default (`DEFAULT_CONFIG`). The response to a change
-arrives once the change is durable and in effect on every shard.
+A topic uses its override (`DYNAMIC_TOPIC_CONFIG`), or else the broker's config, or else the default (`DEFAULT_CONFIG`).
+The response to a change arrives once the change is durable and in effect on every shard.
 
-| name | default | valid values | effect |
-|---|---|---|---|
-";
-
-const BROKER_ACTING: &str = "
-## The broker
-
-These configs have an effect. Most mirror a node setting (see `polylog settings`) and appear as `STATIC_BROKER_CONFIG`:
-
-| name | effect |
-|---|---|
-";
-
-const BROKER_CHANGEABLE: &str = "
-The next configs can change at runtime and are stored verbatim. Scope *one* means this broker's id
-(`DYNAMIC_BROKER_CONFIG`); *all* means the cluster default (`DYNAMIC_DEFAULT_BROKER_CONFIG`).
-
-Three configs have an effect: they are the defaults for existing and future topics without an override. The response to
-a change arrives once every topic is updated. After a disconnect or crash in between, a topic catches up at the next
-change to a default or to that topic. Topics do not inherit the other defaults; set those values on each topic.
-
-| name | default | valid values | scope | effect |
+| name | default | broker's config | valid values | effect |
 |---|---|---|---|---|
 ";
 
-const BROKER_FIXED: &str = "
-These configs are read-only, so a change fails with INVALID_REQUEST (42):
+const BROKER: &str = "
+## The broker
 
+The broker's configs in the table above can change at runtime, for one broker's id or as the cluster default. They apply
+to existing and future topics without an override. The response to a change arrives once every topic is updated. After a
+disconnect or crash in between, a topic catches up at the next change to a default or to that topic.
+
+`log.cleanup.policy` never starts the compaction of an AMQP stream, a RocketMQ topic or a topic that has got dead
+letters. A topic that AMQP or RocketMQ creates takes the broker's configs only at its first change.
+
+These further configs can change at runtime:
+
+| names | effect |
+|---|---|
+";
+
+const BROKER_FIXED: &str = "
+The other configs are read-only, as in Apache Kafka, so a change fails with INVALID_REQUEST (42). For an entry of your
+`server.properties`, this table names the node's setting (see `polylog settings`), or says why there is none:
+
+| names | effect |
+|---|---|
 ";
 
 const BROKER_REST: &str = "
 An unknown broker config is stored unchecked, as Apache Kafka does for plugins. Its value is never shown, because it
-might be a secret. Known secrets such as `ssl.key.password` are rejected, because Polylog does not use them. Polylog has
+might be a secret. Secrets such as `ssl.key.password`, and all configs below `listener.name.`, are rejected. Polylog has
 no named loggers and collects no client metrics, so altering `BROKER_LOGGER` fails with 40 and `CLIENT_METRICS` with 42.
 ";
 
@@ -65,7 +62,6 @@ const GROUPS: &str = "
 ## Groups
 
 A group keeps its configs (`DYNAMIC_GROUP_CONFIG`) whether or not the group exists. The defaults are Apache Kafka's.
-Polylog has no streams groups, and only stores their configs.
 
 | name | default | valid values | effect |
 |---|---|---|---|
@@ -79,55 +75,33 @@ fn code(value: Option<&str>) -> String {
     }
 }
 
-fn page() -> String {
-    let mut page = HEAD.to_owned() + TOPICS;
-    let row = |definition: &Definition| {
-        format!("| `{}` | {} | {}", definition.name, code(definition.default), definition.kind)
-    };
-    for definition in topic::TABLE {
-        writeln!(page, "{} | {} |", row(definition), definition.does).unwrap();
-    }
-    page += BROKER_ACTING;
-    for (name, does) in broker::EFFECTS {
-        writeln!(page, "| `{name}` | {does} |").unwrap();
-    }
-    page += BROKER_CHANGEABLE;
+/// One row for each answer, with all the configs that share the answer.
+fn broker_rows(is_read_only: bool) -> String {
+    let is_topic_default = |name| topic::TABLE.iter().any(|definition| definition.broker_name == Some(name));
+    let mut rows: Vec<(&Definition, Vec<String>)> = Vec::new();
     for (definition, mode) in broker::TABLE {
-        let who = match mode {
-            Mode::ReadOnly => continue,
-            _ if matches!(definition.kind, Kind::Password) => continue,
-            Mode::PerBroker => "one",
-            Mode::ClusterWide => "one, all",
-        };
-        let inline_commands = if Defaults::are_changed_by(definition.name) { "Acts." } else { "" };
-        writeln!(page, "{} | {who} | {inline_commands} |", row(definition)).unwrap();
+        if (*mode == Mode::ReadOnly) != is_read_only || is_topic_default(definition.name) {
+            continue;
+        }
+        let name = code(Some(definition.name));
+        match rows.iter_mut().find(|(first, _)| first.support == definition.support) {
+            Some((_, names)) => names.push(name),
+            None => rows.push((definition, vec![name])),
+        }
     }
-    page += BROKER_FIXED;
-    let fixed = broker::TABLE.iter().filter(|(_, mode)| *mode == Mode::ReadOnly);
-    let fixed: Vec<String> = fixed.map(|(definition, _)| format!("`{}`", definition.name)).collect();
-    page += &wrapped(&fixed);
-    page += BROKER_REST;
-    page += GROUPS;
-    for definition in group::TABLE {
-        writeln!(page, "{} | {} |", row(definition), definition.does).unwrap();
-    }
-    page
+    rows.iter().map(|(first, names)| format!("| {} | {} |\n", names.join(", "), first.support)).collect()
 }
 
-fn wrapped(words: &[String]) -> String {
-    let mut out = String::new();
-    let mut line = String::new();
-    for (at, word) in words.iter().enumerate() {
-        let word = if at + 1 == words.len() { format!("{word}.") } else { format!("{word},") };
-        if line.len() + word.len() > 120 {
-            writeln!(out, "{}", line.trim_end()).unwrap();
-            line.clear();
-        }
-        line += &word;
-        line.push(' ');
+fn page() -> String {
+    let mut page = HEAD.to_owned() + TOPICS;
+    for Definition { name, default, kind, support, broker_name } in topic::TABLE {
+        writeln!(page, "| `{name}` | {} | {} | {kind} | {support} |", code(*default), code(*broker_name)).unwrap();
     }
-    writeln!(out, "{}", line.trim_end()).unwrap();
-    out
+    page += &[BROKER, &broker_rows(false), BROKER_FIXED, &broker_rows(true), BROKER_REST, GROUPS].concat();
+    for Definition { name, default, kind, support, .. } in group::TABLE {
+        writeln!(page, "| `{name}` | {} | {kind} | {support} |", code(*default)).unwrap();
+    }
+    page
 }
 
 #[test]

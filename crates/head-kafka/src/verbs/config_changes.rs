@@ -204,7 +204,8 @@ impl ConfigChanges {
         authorize(&task.who(), wanted.resource_type, name, Action::AlterSettings)?;
         for change in wanted.operations.iter().filter(|it| Operation::from_number(it.operation) == Some(Operation::Set))
         {
-            map::check_min_in_sync(&task.catalog(), change.name.as_str(), change.value.as_ref().map(Text::as_str))
+            let value = change.value.as_ref().map(Text::as_str);
+            map::check_value(&task.catalog(), task.settings.has_bucket, change.name.as_str(), value)
                 .map_err(|message| (ErrorCode::InvalidConfig, message))?;
         }
         match wanted.resource_type {
@@ -264,7 +265,7 @@ impl ConfigChanges {
         let config = TopicConfig::of(&given).map_err(|message| (ErrorCode::InvalidConfig, message))?;
         let allowed = map::check_format(catalog.format(), &config, Some(&topic.settings));
         allowed.map_err(|message| (ErrorCode::InvalidConfig, message))?;
-        let config = config.under(defaults);
+        let config = config.under(&map::defaults_for(&topic.settings, defaults));
         Ok(map::alter(&catalog, &task.who(), topic, &config, self.validate_only))
     }
 
@@ -288,10 +289,7 @@ async fn propagate_defaults(task: &VerbTask) -> Result<Option<ErrorCode>, Unexpe
     };
     // Unchecked: the caller may change the broker's defaults, which every topic follows.
     let broker = task.as_system();
-    let update = |topic: &Topic| {
-        let config = TopicConfig::stored(&topic.settings.stored).under(&defaults);
-        map::follow(&task.catalog(), &broker.ctx, topic, &config)
-    };
+    let update = |topic: &Topic| map::follow(&task.catalog(), &broker.ctx, topic, &defaults);
     let mut in_flight = InFlight::new(&broker);
     let mut last_visited = String::new();
     let mut failure = None;

@@ -143,6 +143,7 @@ fn plan(task: &VerbTask, topic: &CreatableTopic) -> Result<(u32, TopicConfig), R
     if map::any_topic_named(&catalog, &who, name).is_ok() {
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
+    map::check_not_internal(name)?;
     if let Some(other) = map::colliding(&catalog, &who, name) {
         let message = format!("Topic '{name}' collides with existing topic: {}", other.name);
         return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
@@ -150,8 +151,10 @@ fn plan(task: &VerbTask, topic: &CreatableTopic) -> Result<(u32, TopicConfig), R
     let pairs = topic.configs.iter().map(|config| (config.name.as_str(), config.value.as_ref().map(Text::as_str)));
     let config = TopicConfig::check(pairs).map_err(|message| Refusal::new(ErrorCode::InvalidConfig, message))?;
     map::check_format(catalog.format(), &config, None).map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
-    map::check_min_in_sync(&catalog, MIN_IN_SYNC, config.given_value(MIN_IN_SYNC))
-        .map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
+    for (name, value) in config.given().iter() {
+        map::check_value(&catalog, task.settings.has_bucket, name, Some(value))
+            .map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
+    }
     if !topic.assignments.is_empty() {
         return Ok((assigned(task, topic)?, config));
     }

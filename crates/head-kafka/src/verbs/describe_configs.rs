@@ -20,6 +20,7 @@ use crate::wire::messages::describe_configs::{
 use crate::wire::{ErrorCode, Text};
 use contract::memory::SMALL_BYTES_MAX;
 use kernel::Reply;
+use kernel::api::command::TopicSettings;
 use kernel::auth::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,7 +138,7 @@ fn describe(
         TOPIC if !map::is_topic_name(name) => refuse(ErrorCode::InvalidTopicException, "The topic name is invalid."),
         TOPIC => match map::any_topic_named(cx.catalog, cx.who, name) {
             Err(code) => refuse(code, ""),
-            Ok(topic) => Ok(writer.topic(&TopicConfig::stored(&topic.settings.stored), given)),
+            Ok(topic) => Ok(writer.topic(&topic.settings, given)),
         },
         BROKER => {
             is_this_broker(cx.settings, name)?;
@@ -176,20 +177,23 @@ impl Rows<'_> {
         self.keys.as_ref().is_none_or(|keys| keys.contains(name))
     }
 
-    fn topic(&self, config: &TopicConfig, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
+    fn topic(&self, settings: &TopicSettings, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
+        let config = TopicConfig::stored(&settings.stored);
+        // Some topics do not take the broker's policy (`map::defaults_for`), and the answer must not claim it for them.
+        let has_policy = settings.in_force().any(|(name, _)| name == topic::CLEANUP_POLICY);
         let wanted = topic::TABLE.iter().filter(|definition| self.wants(definition.name));
         let row = |definition: &Definition| {
             let mut values = Vec::new();
             if let Some(value) = config.given_value(definition.name) {
                 values.push((definition.name, Text::from(value), Source::Topic));
             }
-            let broker_name = topic::broker_name(definition.name);
-            if let Some(name) = broker_name.filter(|_| topic::INHERITED.contains(&definition.name)) {
+            let broker_name = definition.broker_name;
+            if let Some(name) = broker_name.filter(|_| has_policy || definition.name != topic::CLEANUP_POLICY) {
                 values.extend(given.broker.get(name).map(|value| (name, value.clone(), Source::Broker)));
                 values.extend(given.all_brokers.get(name).map(|value| (name, value.clone(), Source::AllBrokers)));
             }
             values.extend(default_of(definition, broker_name));
-            self.row(definition, definition.documentation(), false, values)
+            self.row(definition, false, values)
         };
         wanted.map(row).collect()
     }
@@ -207,7 +211,7 @@ impl Rows<'_> {
             values.extend(own.get(name).map(|value| (name, Text::from(value.as_str()), Source::Node)));
             values.extend(definition.default.map(|value| (name, Text::from(value), Source::Default)));
             let is_read_only = *mode == broker::Mode::ReadOnly;
-            rows.push(self.row(definition, broker::documentation(name), is_read_only, values));
+            rows.push(self.row(definition, is_read_only, values));
         }
         let unknown = |values: &Values, other: &Values| {
             let names = values.keys().filter(|name| broker::find(name).is_none() && !other.contains_key(*name));
@@ -227,7 +231,7 @@ impl Rows<'_> {
             None => unknown_config_row(name, Source::AllBrokers),
             Some((definition, _)) => {
                 let values = vec![(definition.name, value.clone(), Source::AllBrokers)];
-                self.row(definition, broker::documentation(definition.name), false, values)
+                self.row(definition, false, values)
             }
         };
         wanted.map(row).collect()
@@ -244,7 +248,7 @@ impl Rows<'_> {
             let own = own.filter(|(_, value)| definition.default != Some(value));
             values.extend(own.map(|(own, value)| (&**own, Text::from(&**value), Source::Node)));
             values.extend(default_of(definition, group::broker_name(name)));
-            self.row(definition, definition.documentation(), false, values)
+            self.row(definition, false, values)
         };
         wanted.map(row).collect()
     }
@@ -253,7 +257,6 @@ impl Rows<'_> {
     fn row(
         &self,
         definition: &Definition,
-        documentation: &str,
         read_only: bool,
         mut values: Vec<(&str, Text, Source)>,
     ) -> DescribeConfigsResourceResult {
@@ -284,7 +287,7 @@ impl Rows<'_> {
             is_sensitive,
             synonyms: if request.include_synonyms { values.into_iter().map(synonym).collect() } else { Vec::new() },
             config_type: definition.kind.number(),
-            documentation: request.include_documentation.then(|| Text::from(documentation)),
+            documentation: request.include_documentation.then(|| Text::from(definition.support.to_string())),
         }
     }
 }

@@ -83,7 +83,9 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Started<Running> {
                 if !missing || !map::is_topic_name(name.as_str()) || running.creating.len() >= CREATIONS_MAX {
                     continue;
                 }
-                if map::colliding(cx.catalog, cx.who, name.as_str()).is_some() {
+                if map::check_not_internal(name.as_str()).is_err()
+                    || map::colliding(cx.catalog, cx.who, name.as_str()).is_some()
+                {
                     running.failed.insert(name.clone(), ErrorCode::InvalidTopicException);
                     continue;
                 }

@@ -24,6 +24,7 @@ use kernel::api::reply::Published;
 use kernel::auth::Action;
 use kernel::{Command, limits::overload};
 use model::batch::{self, Header};
+use model::format::Format;
 use std::sync::Arc;
 use std::vec;
 
@@ -55,7 +56,7 @@ struct ResponseSlot {
     topic_at: u32,
     partition_at: u32,
     log_append_time_ms: i64,
-    refusal: Option<Box<Refusal>>,
+    refusal: Option<Box<PublishError>>,
 }
 
 pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Started<Running> {
@@ -75,7 +76,8 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Started<Running> {
         sent: PendingReplies::with_capacity(request.topic_data.iter().map(|it| it.partition_data.len()).sum()),
         unsent_topics: request.topic_data.into_iter(),
         unsent_partitions: vec::IntoIter::default(),
-        inflated_left: map::INFLATED_HERE_MAX,
+        // Requests that waited behind a fetch start together, so the work of one reduces the budget of the next.
+        inflated_left: map::INFLATED_HERE_MAX.saturating_add_signed(cx.memory.work_left_bytes().min(0)),
         holds_back: false,
         must_reconnect: false,
     };
@@ -93,8 +95,7 @@ fn has_transactional_batch(request: &ProduceRequest) -> bool {
 
 impl Running {
     /// True if later requests must wait, because their batches could overtake a batch of this request. Either a round
-    /// is still to be sent, or the shard scans a batch in the background for records without a key, which a compacted
-    /// topic refuses.
+    /// is still to be sent, or the shard validates a batch in the background.
     pub fn holds_back(&self) -> bool {
         self.holds_back || self.unsent_partitions.len() > 0 || self.unsent_topics.len() > 0
     }
@@ -137,7 +138,7 @@ impl Running {
                 continue;
             }
             let publishing = match publishing {
-                Err(code) => Err(Refusal::new(code, "")),
+                Err(code) => map::check_not_internal(topic.name.as_str()).and(Err(Refusal::new(code, ""))),
                 Ok((topic, place)) => {
                     // A producer without acknowledgements would not learn of a refusal, so its batch always waits.
                     let wait_ms = overload::wait_ms(&topic.settings.stored).filter(|_| self.acks != 0);
@@ -160,9 +161,16 @@ impl Running {
                     let PreparedPublish { command, log_append_time_ms, refusal } = publishing;
                     let command = match command {
                         Command::Publish(publish) if wait_ms.is_some() => overload::publish_within(publish, wait_ms),
+                        Command::PublishIf { condition: Condition::Valid { rules, .. }, publish } => {
+                            self.holds_back = true;
+                            // A node of the previous version cannot decode the rules.
+                            let is_known = cx.catalog.format().allows(Format::V5) || !cx.catalog.nodes().is_cluster();
+                            let condition =
+                                if is_known { Condition::Valid { rules, wait_ms } } else { Condition::Keyed };
+                            Command::PublishIf { condition, publish }
+                        }
                         command => command,
                     };
-                    self.holds_back |= matches!(command, Command::PublishIf { condition: Condition::Keyed, .. });
                     let at =
                         ResponseSlot { topic_at, partition_at: responses.len() as u32, log_append_time_ms, refusal };
                     self.sent.send(cx, at, (place.shard, command));
@@ -207,12 +215,11 @@ impl Running {
         let place = self.sent.take(part)?;
         let topic = self.response.responses.get_mut(place.topic_at as usize)?;
         let response = topic.partition_responses.get_mut(place.partition_at as usize)?;
-        let (mut answer, retry_after_ms) = match (result, &place.refusal) {
-            (Err(PublishError::NotStored), Some(refusal)) => {
-                (map::unpublished(response.index, Refusal::clone(refusal)), 0)
-            }
-            (result, _) => map::published(response.index, place.log_append_time_ms, result),
+        let result = match (result, &place.refusal) {
+            (Err(PublishError::NotStored), Some(refusal)) => Err(PublishError::clone(refusal)),
+            (result, _) => result,
         };
+        let (mut answer, retry_after_ms) = map::published(response.index, place.log_append_time_ms, result);
         if cx.format.version >= 13 && answer.error_code == ErrorCode::UnknownTopicOrPartition.number() {
             answer.error_code = ErrorCode::UnknownTopicId.number();
         }

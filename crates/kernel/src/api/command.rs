@@ -3,7 +3,7 @@
 //!
 //! Each command gets exactly one reply (`reply.rs`) unless its documentation says otherwise.
 
-pub use crate::api::topic_settings::{ACK_SETTING, Ack, Compaction, SOURCE_PREFIX, TopicSettings};
+pub use crate::api::topic_settings::{ACK_SETTING, Ack, Compaction, INHERITED_PREFIX, SOURCE_PREFIX, TopicSettings};
 
 use crate::api::find::Find;
 use crate::api::lease::{Acquire, Manage, Resolve};
@@ -410,11 +410,14 @@ pub enum Condition {
     /// but retrying an acknowledged batch must succeed.
     /// Otherwise fails with [`crate::api::error::PublishError::NotStored`].
     Stored,
-    /// Every record has a key. The batch is too expensive to decompress in the head, so the shard checks it in the
-    /// background. To keep order, the head must hold the sender's later batches until the reply arrives.
+    /// Like [`Condition::Valid`] without rules. Only a cluster before format 5 uses this variant.
     Keyed,
     /// The batch finds room within this time. Otherwise fails with [`crate::limits::overload::refusal`].
     Within { wait_ms: u32 },
+    /// The batch passes [`model::batch::validate`], which is too much work for the head, so the shard does it in the
+    /// background. To keep order, the head must hold the sender's later batches until the reply arrives.
+    /// The valid batch then waits as with [`Condition::Within`]. A cluster needs format 5.
+    Valid { rules: model::batch::Rules, wait_ms: Option<u32> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

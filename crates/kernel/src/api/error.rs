@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One small error enum per operation. Every variant maps to a wire code in each head's `errors.rs`, exhaustively.
 
-use crate::api::check::Rejection;
+use crate::api::check::{Rejection, Violation};
 use crate::auth::quotas::Party;
 use borsh::{BorshDeserialize, BorshSerialize};
+use model::batch::RuleError;
 use model::storage::StorageError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
 use std::fmt;
@@ -73,7 +74,7 @@ pub enum PublishError {
     KeyMissing {
         records: Box<[i32]>,
     },
-    /// The key check found malformed records.
+    /// The compressed records are damaged, or do not match their header.
     Malformed,
     /// [`crate::api::command::Condition::Stored`] was set, but the batch is not in the log.
     NotStored,
@@ -97,6 +98,24 @@ pub enum PublishError {
     Invalid(Box<Rejection>),
     /// A bound queue is full and rejects publishes, so nothing was appended. A retry may succeed. Needs format 5.
     QueueFull,
+    /// A record's timestamp is too far from the broker's clock, and nothing was appended. Needs format 5.
+    Timestamp {
+        timestamp_ms: i64,
+    },
+}
+
+impl From<RuleError> for PublishError {
+    fn from(error: RuleError) -> PublishError {
+        match error {
+            RuleError::KeyMissing { records } => PublishError::KeyMissing { records },
+            RuleError::Timestamp { timestamp_ms } => PublishError::Timestamp { timestamp_ms },
+            RuleError::RecordTooLarge { index, bytes, bytes_max } => {
+                let reason = format!("the record decompresses to {bytes} bytes, and the topic's limit is {bytes_max}");
+                let violation = Violation { index: index as u32, reason: reason.into() };
+                PublishError::Invalid(Rejection::new([violation].into()))
+            }
+        }
+    }
 }
 
 impl PublishError {
@@ -271,6 +290,7 @@ impl PublishError {
             | PublishError::DuplicateForgotten
             | PublishError::KeyMissing { .. }
             | PublishError::Malformed
+            | PublishError::Timestamp { .. }
             | PublishError::Invalid(_)
             | PublishError::NotStored
             | PublishError::UnknownTransactionalId

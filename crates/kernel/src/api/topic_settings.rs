@@ -12,6 +12,10 @@ pub const MIRROR_SETTING: &str = "polylog.mirror";
 /// The stored setting that holds a topic's [`Ack`]. Nothing derives this setting from another one.
 pub const ACK_SETTING: &str = "polylog.ack";
 
+/// A stored setting with this prefix holds a default of the broker that the topic has inherited. The user has not set
+/// that value, so an export and the list of a topic's own settings leave it out.
+pub const INHERITED_PREFIX: &str = "polylog.inherited.";
+
 /// A stored setting with this prefix names one of [`TopicSettings::sources`].
 pub const SOURCE_PREFIX: &str = "polylog.source.";
 /// A topic stores [`ANY_SOURCE`] in place of further sources. The longest names take half of a topic's 64 KiB.
@@ -97,6 +101,12 @@ impl Default for Compaction {
 impl TopicSettings {
     pub fn ack(&self) -> Ack {
         Ack::of(&self.stored)
+    }
+
+    /// The stored settings and the inherited defaults, each under its plain name.
+    #[inline]
+    pub fn in_force(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.stored.iter().map(|(name, value)| (name.strip_prefix(INHERITED_PREFIX).unwrap_or(name), &**value))
     }
 
     /// The topics whose records the broker writes into this topic. A limit on reading one of them closes this topic.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Scans records outside the shard, because a few hundred kilobytes can decompress to 64 MiB and take 100 ms.
+//! Scans records outside the shard, because two kilobytes can decompress to 64 MiB and take 100 ms.
 //!
 //! Owns: the kinds of scans, as pure functions.
 //! Must not know: who waits for the result.
@@ -8,7 +8,7 @@ use crate::log::locate::{self, TimeMatch, TimeSearch};
 use crate::log::term_search::TermSearch;
 use bytes::Bytes;
 use model::Offset;
-use model::batch::{Batch, Header, Keys, look_for_keys};
+use model::batch::{self, Batch, BatchError, Header, Rules, Validation};
 
 /// A background scan job.
 #[derive(Debug)]
@@ -20,8 +20,8 @@ pub struct Scan {
 
 #[derive(Debug)]
 pub enum ScanFor {
-    /// Checks that every record of a batch has a key.
-    Keys(Batch),
+    /// Validates a producer's batch, and gives the batch its stored form.
+    Validation { batch: Batch, rules: Rules },
     /// Finds records by key or message id in whole batches that start at `first`.
     Term { search: Box<TermSearch>, chunks: Vec<Bytes>, first: Offset },
     /// Finds a record by timestamp in whole batches, starting at an offset.
@@ -37,7 +37,8 @@ pub struct Scanned {
 
 #[derive(Debug)]
 pub enum Findings {
-    Keys(Keys),
+    /// Never [`Validation::Deferred`].
+    Validation(Result<Validation, BatchError>),
     Term(Box<TermSearch>),
     /// `time` continues the search if nothing was found. `malformed` counts the malformed batches.
     Time {
@@ -54,10 +55,9 @@ impl Scan {
                 search.scan(&chunks, first);
                 Findings::Term(search)
             }
-            ScanFor::Keys(batch) => {
-                let mut unbounded = usize::MAX;
-                let keys = look_for_keys(batch.bytes(), batch.header(), &mut unbounded);
-                Findings::Keys(keys.unwrap_or(Keys::Malformed))
+            // The append compares the stored form with the topic's own limit.
+            ScanFor::Validation { batch, rules } => {
+                Findings::Validation(batch::validate(batch.bytes().clone(), usize::MAX, &rules, None))
             }
             ScanFor::Time { batches, mut time, from } => {
                 let mut malformed = 0;

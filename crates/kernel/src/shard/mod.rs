@@ -23,6 +23,7 @@
 //! Invariant: after the log has failed, nothing is decided any more. `journal/mod.rs` has the other invariants.
 
 mod admission;
+mod batch_checks;
 mod coordinators;
 mod inbox;
 mod leases;
@@ -333,7 +334,7 @@ impl Shard {
         match findings {
             Findings::Time { time, found, malformed } => self.journal.time_scanned(number, time, found, malformed),
             Findings::Term(search) => self.journal.continue_find(number, search),
-            Findings::Keys(keys) => self.wake_check_keys(now, number, keys),
+            Findings::Validation(result) => self.wake_check_batch(now, number, result),
         }
     }
 

@@ -198,7 +198,7 @@ impl Shard {
         self.queues().log_turns();
         self.placements().publish_catalog();
         self.journal.close_frame();
-        self.journal.is_flushed() && self.placements.is_idle() && self.pending.check_keys.is_empty()
+        self.journal.is_flushed() && self.placements.is_idle() && self.pending.check_batch.is_empty()
     }
 
     fn capture(&mut self, now: Now) {

@@ -10,24 +10,20 @@
 
 use super::Shard;
 use super::admission::Gate;
+use super::batch_checks::BatchChecks;
 use super::pipeline::CommandStage::{
-    self, Admit, AwaitSync, CheckKeys, Execute, JoinTransaction, Order, Reserve, Validate,
+    self, Admit, AwaitSync, CheckBatch, Execute, JoinTransaction, Order, Reserve, Validate,
 };
 use super::queues::Taker;
 use super::transactions::Joins;
 use super::wait_queues::WaitQueues;
-use crate::api::command::{Command, Publish};
 use crate::api::error::PublishError;
 use crate::api::pending::Pending;
 use crate::api::reply::Reply;
 use crate::api::transaction::TransactionError;
 use crate::journal::Starved;
-use crate::limits::backpressure::batch_bytes;
 use model::{ConnectionId, Lsn, NamespaceId, Now};
 use std::collections::BTreeMap;
-
-/// The total size of the batches in key checks. A single batch may be larger. Further publishes must retry.
-const KEY_CHECK_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The waiting commands, in one field for each stage. Each stage has its own order and its own bound.
 ///
@@ -37,7 +33,7 @@ pub(super) struct PendingCommands {
     pub order: WaitQueues,
     pub admit: Gate,
     pub validate: WaitQueues,
-    pub check_keys: KeyChecks,
+    pub check_batch: BatchChecks,
     pub join_transaction: Joins,
     pub await_sync: SyncWaits,
 }
@@ -48,7 +44,7 @@ impl PendingCommands {
             order: WaitQueues::default(),
             admit: Gate::new(tail_bytes_max),
             validate: WaitQueues::default(),
-            check_keys: KeyChecks::default(),
+            check_batch: BatchChecks::default(),
             join_transaction: Joins::default(),
             await_sync: SyncWaits::default(),
         }
@@ -61,7 +57,7 @@ impl PendingCommands {
             Admit => self.admit.poll_timeout(),
             JoinTransaction => self.join_transaction.poll_timeout(),
             // A completion from the driver ends these waits.
-            Validate | CheckKeys | AwaitSync | Reserve => None,
+            Validate | CheckBatch | AwaitSync | Reserve => None,
             // The parts report their own timeouts, and the queues ask for one while a fan-out runs.
             Order | Execute => None,
         };
@@ -77,7 +73,7 @@ impl Shard {
             Order => self.queues.fanouts.is_empty(),
             Admit => self.pending.admit.is_empty(),
             Validate => self.pending.validate.is_empty(),
-            CheckKeys => self.pending.check_keys.is_empty(),
+            CheckBatch => self.pending.check_batch.is_empty(),
             JoinTransaction => self.pending.join_transaction.is_empty(),
             // The sync of the last frame resumes these commands.
             AwaitSync => true,
@@ -102,7 +98,7 @@ impl Shard {
                 // `Command::Gone` has passed these stages itself, behind the connection's other commands.
                 Order | Validate => {}
                 // Only records wait here.
-                CheckKeys | JoinTransaction => {}
+                CheckBatch | JoinTransaction => {}
             }
         }
     }
@@ -119,7 +115,7 @@ impl Shard {
                     }
                 }
                 // These commands meet the check of the role after they resume.
-                Order | Admit | Validate | CheckKeys | AwaitSync => {}
+                Order | Admit | Validate | CheckBatch | AwaitSync => {}
                 // A command that runs again from here only reads, and a take from a queue checks the role itself.
                 Reserve => {}
             }
@@ -155,7 +151,7 @@ impl Shard {
                     self.transactions(now).release_held(Some(TransactionError::LogFailed));
                 }
                 // The scan or the reservation still arrives, and resumes the command.
-                CheckKeys | Reserve => {}
+                CheckBatch | Reserve => {}
             }
         }
     }
@@ -184,7 +180,7 @@ impl Shard {
                 Execute => self.replication(now).turn_away(),
                 Reserve => self.journal.turn_demands_away(),
                 // `is_quiet` waits for the scan and for the sync.
-                CheckKeys | AwaitSync => {}
+                CheckBatch | AwaitSync => {}
             }
         }
     }
@@ -214,7 +210,7 @@ impl Shard {
                 Admit => commands.extend(self.pending.admit.take_all(now)),
                 // `finish_decisions` has ended the fan-outs, and has waited for the scans and for the last sync.
                 Order => debug_assert!(self.pending.order.is_empty(), "a move leaves no command behind a fan-out"),
-                CheckKeys => debug_assert!(self.pending.check_keys.is_empty(), "a move leaves no key check behind"),
+                CheckBatch => debug_assert!(self.pending.check_batch.is_empty(), "a move leaves no batch check behind"),
                 AwaitSync => debug_assert!(self.pending.await_sync.is_empty(), "a move leaves no wait for a sync"),
                 // Each part captures its own requests.
                 Execute => {}
@@ -227,40 +223,6 @@ impl Shard {
         for Pending { ctx, request_id, command } in self.pending.join_transaction.take_all() {
             self.refuse_join(&ctx, request_id, &command, error.clone());
         }
-    }
-}
-
-/// The publishes at [`CheckKeys`], by the number of their scan. Each resumes when its own scan ends.
-#[derive(Debug, Default)]
-pub(super) struct KeyChecks {
-    scans: BTreeMap<u64, Pending>,
-    bytes: usize,
-    number_next: u64,
-}
-
-impl KeyChecks {
-    pub(super) fn is_empty(&self) -> bool {
-        self.scans.is_empty()
-    }
-
-    pub(super) fn has_capacity_for(&self, publish: &Publish) -> bool {
-        self.bytes == 0 || self.bytes + publish.batch.bytes().len() <= KEY_CHECK_BYTES_MAX
-    }
-
-    /// Returns the number for the scan.
-    pub(super) fn push(&mut self, pending: Pending) -> u64 {
-        debug_assert!(matches!(pending.command, Command::Publish(_)), "only a publish waits for a key check");
-        let number = self.number_next;
-        self.number_next += 1;
-        self.bytes += batch_bytes(&pending.command).unwrap_or(0);
-        self.scans.insert(number, pending);
-        number
-    }
-
-    pub(super) fn take(&mut self, number: u64) -> Option<Pending> {
-        let pending = self.scans.remove(&number)?;
-        self.bytes -= batch_bytes(&pending.command).unwrap_or(0);
-        Some(pending)
     }
 }
 

@@ -8,13 +8,14 @@
 //! order -> admit -> validate -> execute -+-----------------------> the part -> reply, or wait at Reserve
 //!                                        +-> join_transaction ---> the part
 //!                                        +-> await_sync ---------> the part
-//!                                        +-> check_keys ---------> starts again, as a plain publish
+//!                                        +-> check_batch --------> starts again, as a plain publish
 //! ```
 //! Each function passes the command on, refuses it, or stores it in `pending.rs`. A command that never waits is thus a
 //! chain of direct calls, and the pipeline allocates nothing for it. When a wait ends, the stage's `wake_` function
 //! takes the commands in the order that this stage promises, and hands each to [`Shard::resume`].
 
 use super::admission::{self, AdmitDecision};
+use super::batch_checks::BatchCheck;
 use super::mirror::gate::is_turned_away;
 use super::queues::{Taker, Validation};
 use super::transactions::Joins;
@@ -33,17 +34,18 @@ use crate::api::transaction::{ProducerIdAndEpoch, TransactionError};
 use crate::journal::{Journal, Reservation, Starved};
 use crate::limits::backpressure::{Refusal, Stream, batch_bytes};
 use crate::limits::overload;
-use crate::log::scan::{Scan, ScanFor};
+use crate::log::scan::Scan;
 use crate::segments::Work;
 use crate::tables::transactions::TRANSACTIONS;
 use crate::telemetry::drops::DropReason;
 use crate::telemetry::trace;
-use model::batch::Keys;
+use model::batch::{self, BatchError, Rules};
 use model::format::Format;
+use model::limits::INFLATED_BYTES_MAX;
 use model::{Lsn, Now, PartitionId, RequestId};
 
-/// The retry delay for a publish that is refused because too many key checks are running.
-const KEY_CHECK_RETRY_MS: u32 = 100;
+/// The retry delay for a publish that is refused because too many batches wait for their scan.
+const BATCH_CHECK_RETRY_MS: u32 = 100;
 
 /// The stages at which a command can wait. Every command passes the first three; the next four concern only some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +56,8 @@ pub(super) enum CommandStage {
     Admit,
     /// The records are being validated off the shard's thread. The connection's later commands wait behind them.
     Validate,
-    /// The topic demands a key in every record, and the batch is being scanned off the shard's thread.
-    CheckKeys,
+    /// The batch is being decompressed and checked, and perhaps compressed anew, off the shard's thread.
+    CheckBatch,
     /// The transaction's home shard must first add the partition to the transaction (Kafka's `AddPartitionsToTxn`).
     JoinTransaction,
     /// The command must see records that were acknowledged before their sync, and are not visible yet.
@@ -69,8 +71,8 @@ pub(super) enum CommandStage {
 
 impl CommandStage {
     pub(super) const ALL: [CommandStage; CommandStage::Execute as usize + 1] = {
-        use CommandStage::{Admit, AwaitSync, CheckKeys, Execute, JoinTransaction, Order, Reserve, Validate};
-        [Order, Admit, Validate, CheckKeys, JoinTransaction, AwaitSync, Reserve, Execute]
+        use CommandStage::{Admit, AwaitSync, CheckBatch, Execute, JoinTransaction, Order, Reserve, Validate};
+        [Order, Admit, Validate, CheckBatch, JoinTransaction, AwaitSync, Reserve, Execute]
     };
 
     /// Every stage: `first` in the given order, and then the rest.
@@ -99,7 +101,7 @@ impl Shard {
                 }
             },
             // A conditional publish passes the first stages as a command without records, so the batch starts again.
-            CommandStage::CheckKeys => self.submit(now, &ctx, request_id, command),
+            CommandStage::CheckBatch => self.submit(now, &ctx, request_id, command),
             // A second admission would put the batch behind its producer's later batches, so it cannot wait again.
             CommandStage::JoinTransaction => {
                 if self.journal.has_capacity_for_pairs() && !self.journal.takes_no_publishes() {
@@ -414,10 +416,17 @@ impl Shard {
                 self.transactions(now).stage(ctx, request_id, &transaction, producer, which, &input);
             }
             Command::PublishIf { condition: Condition::Stored, publish } => {
-                self.producers().publish_stored(now, ctx, request_id, &publish);
+                self.producers().publish_stored(now, ctx, request_id, &publish, PublishError::NotStored);
             }
             Command::PublishIf { condition: Condition::Keyed, publish } => {
-                self.check_keys(now, ctx, request_id, *publish);
+                let rules = Rules::NONE;
+                self.check_batch(
+                    now,
+                    BatchCheck { ctx: ctx.clone(), request_id, publish: *publish, rules, wait_ms: None },
+                );
+            }
+            Command::PublishIf { condition: Condition::Valid { rules, wait_ms }, publish } => {
+                self.check_batch(now, BatchCheck { ctx: ctx.clone(), request_id, publish: *publish, rules, wait_ms });
             }
             Command::PublishIf { condition: Condition::Within { wait_ms }, publish } => {
                 self.admit(now, ctx, request_id, Command::Publish(*publish), Some(wait_ms));
@@ -501,36 +510,54 @@ impl Shard {
     }
 }
 
-// CheckKeys.
+// CheckBatch.
 impl Shard {
-    /// Starts a scan for records without a key, unless the answer to the publish does not depend on its keys.
-    fn check_keys(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: Publish) {
-        if !producers::needs_key_check(&self.journal, ctx, &publish) {
-            return self.admit(now, ctx, request_id, Command::Publish(publish), None);
-        }
-        if !self.pending.check_keys.has_capacity_for(&publish) {
-            self.producers.record_sequence_gap(self.journal.state(), &publish);
+    /// Queues the batch for its scan. The batch is never appended without that scan, whatever its sequence number
+    /// suggests now: the producer's earlier batches may still be waiting for their admission.
+    fn check_batch(&mut self, now: Now, mut check: BatchCheck) {
+        let BatchCheck { ctx, request_id, publish, .. } = &check;
+        let Some(partition) = self.journal.state().partitions.served(publish.partition) else {
+            return self.producers().publish_stored(now, ctx, *request_id, publish, PublishError::NotFound);
+        };
+        let needs_keys = partition.hosted.compaction.is_some();
+        if !self.pending.check_batch.has_capacity_for(ctx, publish) {
+            self.producers.record_sequence_gap(self.journal.state(), publish);
             let shard = self.journal.config().shard;
-            ctx.refused(format_args!("shard {shard}"), "key checks", "the batch is refused: too many batches wait");
-            let error = PublishError::Overloaded { retry_after_ms: KEY_CHECK_RETRY_MS };
-            return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(error)));
+            ctx.refused(format_args!("shard {shard}"), "batch checks", "the batch is refused: too many batches wait");
+            let error = PublishError::Overloaded { retry_after_ms: BATCH_CHECK_RETRY_MS };
+            return self.journal.reply_now(ctx.connection, *request_id, Reply::Published(Err(error)));
         }
-        let task = ScanFor::Keys(publish.batch.clone());
-        // The command resumes only if the scan finds a key in every record.
-        let command = Command::Publish(Publish { has_keys: true, ..publish });
-        let number = self.pending.check_keys.push(Pending::new(ctx, request_id, command));
-        self.journal.emit_after(Lsn(0), Effect::Work(Work::Scan(Scan { number, task })));
+        // The head's catalog may be older than the topic.
+        check.rules.needs_keys = needs_keys;
+        let scan = self.pending.check_batch.push(check);
+        self.start_scan(scan);
+    }
+
+    fn start_scan(&mut self, scan: Option<Scan>) {
+        if let Some(scan) = scan {
+            self.journal.emit_after(Lsn(0), Effect::Work(Work::Scan(scan)));
+        }
     }
 
     /// Resumes or refuses the publish whose scan has ended.
-    pub(super) fn wake_check_keys(&mut self, now: Now, scan: u64, keys: Keys) {
-        let Some(pending) = self.pending.check_keys.take(scan) else { return };
-        let error = match keys {
-            Keys::All => return self.resume(now, CommandStage::CheckKeys, pending),
-            Keys::Missing { offset_deltas } => PublishError::KeyMissing { records: offset_deltas },
-            Keys::Malformed => PublishError::Malformed,
+    pub(super) fn wake_check_batch(&mut self, now: Now, scan: u64, result: Result<batch::Validation, BatchError>) {
+        let Some((check, next_scan)) = self.pending.check_batch.finish(scan) else { return };
+        self.start_scan(next_scan);
+        let BatchCheck { ctx, request_id, publish, rules, wait_ms } = check;
+        let error = match result {
+            Ok(batch::Validation::Valid(batch)) => {
+                let command =
+                    overload::publish_within(Publish { batch, has_keys: rules.needs_keys, ..publish }, wait_ms);
+                return self.resume(now, CommandStage::CheckBatch, Pending { ctx, request_id, command });
+            }
+            Ok(batch::Validation::Refused(_, error)) => error.into(),
+            Ok(batch::Validation::Deferred(_)) => unreachable!("a scan has no budget"),
+            Err(BatchError::TooLarge { bytes_max, .. }) => PublishError::TooLarge { bytes_max: bytes_max as u32 },
+            Err(BatchError::InflatedTooLarge) => PublishError::TooLarge { bytes_max: INFLATED_BYTES_MAX as u32 },
+            Err(_) => PublishError::Malformed,
         };
-        self.journal.reply_now(pending.ctx.connection, pending.request_id, Reply::Published(Err(error)));
+        // The rules may have been others when the batch was stored, and its retry must still succeed.
+        self.producers().publish_stored(now, &ctx, request_id, &publish, error);
     }
 }
 

@@ -178,8 +178,15 @@ impl ProducerOps<'_> {
         }
     }
 
-    /// Handles `Condition::Stored`: acknowledges a duplicate and rejects anything else. Never appends.
-    pub(super) fn publish_stored(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, publish: &Publish) {
+    /// Acknowledges a duplicate, and rejects any other batch with `error`. Never appends.
+    pub(super) fn publish_stored(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        request_id: RequestId,
+        publish: &Publish,
+        error: PublishError,
+    ) {
         use append::Decision::{Append, Refuse};
         if self.journal.has_failed() {
             return self.journal.reply_now(ctx.connection, request_id, Reply::Published(Err(PublishError::LogFailed)));
@@ -193,12 +200,7 @@ impl ProducerOps<'_> {
                 | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown)
                 | Refuse(PublishError::NotInTransaction),
             ) => {
-                self.journal.reply_after(
-                    after,
-                    ctx.connection,
-                    request_id,
-                    Reply::Published(Err(PublishError::NotStored)),
-                );
+                self.journal.reply_after(after, ctx.connection, request_id, Reply::Published(Err(error)));
             }
             _ => self.publish(now, ctx, request_id, publish),
         }
@@ -232,13 +234,6 @@ impl ProducerOps<'_> {
             Reply::Producer(Ok(ready)),
         );
     }
-}
-
-/// True if the partition accepts the batch only once a scan has found a key in every record.
-pub(super) fn needs_key_check(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
-    let partition = journal.state().partitions.served(publish.partition);
-    let decision = partition.map(|partition| append::decide(partition, journal.epoch(), ctx, publish));
-    decision == Some(append::Decision::Refuse(PublishError::KeysUnknown))
 }
 
 /// The batch's producer, if the partition has heard nothing from that producer since a forced promotion.

@@ -4,8 +4,8 @@
 //! Owns: the header layout, validation, and the records inside.
 //! Must not know: who sent a batch, or where it is stored.
 //!
-//! A batch is stored exactly as received. Only the base offset and leader epoch, which its checksum excludes, are
-//! patched.
+//! A batch is stored as received, unless [`validate`] corrects its timestamp or changes its codec. The broker patches
+//! the base offset and the leader epoch, which the checksum excludes.
 //!
 //! Layout (magic 2, all big-endian; the Kafka protocol guide, "Record Batch"):
 //! ```text
@@ -17,7 +17,7 @@
 //! ```
 
 use crate::compression::{self, Compression, InflateError};
-use crate::limits::BATCH_BYTES_MAX;
+use crate::limits::{BATCH_BYTES_MAX, INFLATED_BYTES_MAX};
 use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, crc, varint};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -30,6 +30,7 @@ pub const LENGTH_END: usize = 12;
 /// The checksum covers the bytes from this position on.
 pub const CRC_START: usize = 21;
 
+const ATTRIBUTE_CODEC: i16 = 7;
 const ATTRIBUTE_LOG_APPEND_TIME: i16 = 1 << 3;
 const ATTRIBUTE_TRANSACTIONAL: i16 = 1 << 4;
 const ATTRIBUTE_CONTROL: i16 = 1 << 5;
@@ -79,7 +80,7 @@ impl Header {
 
     /// The compression codec, or `None` for an unknown codec number.
     pub fn compression(&self) -> Option<Compression> {
-        Compression::from_number((self.attributes & 7) as u8)
+        Compression::from_number((self.attributes & ATTRIBUTE_CODEC) as u8)
     }
 
     /// True when the broker's clock stamped the batch (all its records carry `max_timestamp_ms`).
@@ -152,6 +153,10 @@ pub enum BatchError {
     Sequence,
     /// A record is malformed, or bytes are left over.
     Record,
+    /// The compressed records cannot be decompressed, or are not the records that the header announces.
+    Compressed,
+    /// The records decompress to more than `INFLATED_BYTES_MAX`.
+    InflatedTooLarge,
 }
 
 impl fmt::Display for BatchError {
@@ -168,6 +173,8 @@ impl fmt::Display for BatchError {
             BatchError::Count => f.write_str("the record count is wrong"),
             BatchError::Sequence => f.write_str("the producer id, epoch and sequence are inconsistent"),
             BatchError::Record => f.write_str("a record is malformed"),
+            BatchError::Compressed => f.write_str("the compressed records are damaged, or do not match their header"),
+            BatchError::InflatedTooLarge => write!(f, "the records decompress to more than {INFLATED_BYTES_MAX} bytes"),
         }
     }
 }
@@ -185,12 +192,27 @@ pub struct Batch {
 impl Batch {
     /// Validates `bytes` as exactly one client batch of at most `bytes_max`.
     ///
-    /// Rejects control batches, which only the broker writes. Does not decompress records.
+    /// Rejects control batches, which only the broker writes. Does not decompress records, so a batch that comes
+    /// straight from a producer needs [`validate`].
     pub fn check(bytes: Bytes, bytes_max: usize) -> Result<Batch, BatchError> {
         Batch::check_up_to(bytes, bytes_max.min(BATCH_BYTES_MAX))
     }
 
     fn check_up_to(bytes: Bytes, bytes_max: usize) -> Result<Batch, BatchError> {
+        let (batch, compression) = Batch::check_header(bytes, bytes_max)?;
+        if compression == Compression::None {
+            for (index, record) in Records::of(&batch.bytes[HEADER_BYTES..], &batch.header).enumerate() {
+                if record?.offset_delta != index as i32 {
+                    return Err(BatchError::Record);
+                }
+            }
+        }
+        Ok(batch)
+    }
+
+    /// Checks all but the records. The caller walks uncompressed records before the batch leaves this module.
+    #[inline]
+    fn check_header(bytes: Bytes, bytes_max: usize) -> Result<(Batch, Compression), BatchError> {
         if bytes.is_empty() {
             return Err(BatchError::Empty);
         }
@@ -220,21 +242,26 @@ impl Batch {
         if header.idempotent() && (header.producer_epoch.0 < 0 || header.base_sequence < 0) {
             return Err(BatchError::Sequence);
         }
-        let batch = Batch { bytes, header };
-        if compression == Compression::None {
-            let mut count = 0;
-            for record in Records::of(&batch.bytes[HEADER_BYTES..], &header) {
-                let record = record?;
-                if record.offset_delta != count {
-                    return Err(BatchError::Record);
-                }
-                count += 1;
-            }
-            if count != header.record_count {
-                return Err(BatchError::Count);
-            }
-        }
-        Ok(batch)
+        Ok((Batch { bytes, header }, compression))
+    }
+
+    /// A copy with other attributes, another largest timestamp and other encoded records, under a new checksum.
+    fn rewritten(&self, attributes: i16, max_timestamp_ms: i64, records: &[u8]) -> Batch {
+        let mut out = [&self.bytes[..HEADER_BYTES], records].concat();
+        let length = (out.len() - LENGTH_END) as i32;
+        out[8..12].copy_from_slice(&length.to_be_bytes());
+        out[21..23].copy_from_slice(&attributes.to_be_bytes());
+        out[35..43].copy_from_slice(&max_timestamp_ms.to_be_bytes());
+        let crc = crc::crc32c(&out[CRC_START..]);
+        out[17..21].copy_from_slice(&crc.to_be_bytes());
+        let header = Header { bytes: out.len(), crc, attributes, max_timestamp_ms, ..self.header };
+        Batch { bytes: out.into(), header }
+    }
+
+    /// A copy with LogAppendTime set, which gives every record the timestamp `time_ms`.
+    #[must_use]
+    pub fn with_log_append_time(&self, time_ms: i64) -> Batch {
+        self.rewritten(self.header.attributes | ATTRIBUTE_LOG_APPEND_TIME, time_ms, &self.bytes[HEADER_BYTES..])
     }
 
     /// The bytes as received.
@@ -599,17 +626,8 @@ pub fn compressed(batch: &Batch, compression: Compression) -> std::io::Result<Ba
     if HEADER_BYTES + records.len() >= batch.bytes.len() {
         return Ok(batch.clone());
     }
-    let mut out = Vec::with_capacity(HEADER_BYTES + records.len());
-    out.extend_from_slice(&batch.bytes[..HEADER_BYTES]);
-    out.extend_from_slice(&records);
-    let attributes = (batch.header.attributes & !7) | i16::from(compression.number());
-    let length = (out.len() - LENGTH_END) as i32;
-    out[8..12].copy_from_slice(&length.to_be_bytes());
-    out[21..23].copy_from_slice(&attributes.to_be_bytes());
-    let crc = crc::crc32c(&out[CRC_START..]);
-    out[17..21].copy_from_slice(&crc.to_be_bytes());
-    let header = Header { bytes: out.len(), crc, attributes, ..batch.header };
-    Ok(Batch { bytes: out.into(), header })
+    let attributes = (batch.header.attributes & !ATTRIBUTE_CODEC) | i16::from(compression.number());
+    Ok(batch.rewritten(attributes, batch.header.max_timestamp_ms, &records))
 }
 
 /// The result of [`thinned`].
@@ -707,11 +725,13 @@ mod marker;
 mod relabel;
 mod scan;
 mod stored;
+mod validation;
 
 pub use marker::{Marker, is_transactional, transactional};
 pub use relabel::{cut_at, dense_from, renumbered};
 pub use scan::{Keys, RecordSummary, look_for_keys, scan};
 pub use stored::EMPTY_OFFSETS_MAX;
+pub use validation::{RuleError, Rules, Validation, validate};
 
 #[cfg(test)]
 mod tests;

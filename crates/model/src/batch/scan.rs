@@ -4,15 +4,14 @@
 //! Owns: parsing records during decompression.
 //! Must not know: the caller's purpose.
 //!
-//! A few hundred kilobytes can decompress to 64 MiB, so records pass through a window of `WINDOW_BYTES`. Decoders add
+//! Two kilobytes can decompress to 64 MiB, so records pass through a window of `WINDOW_BYTES`. Decoders add
 //! their own buffers: the encoder's window for zstd, and one block of at most 4 MiB for lz4. Only single-chunk snappy
 //! is decompressed whole, to at most 24 times its size.
 //!
 //! The scan accepts exactly the records that [`Records`](super::Records) accepts.
 
-use super::{HEADER_BYTES, Header};
+use super::{HEADER_BYTES, Header, Record};
 use crate::compression::{self, Compression, InflateError};
-use crate::limits::INFLATED_BYTES_MAX;
 use crate::varint;
 use std::io::Read;
 use std::ops::ControlFlow;
@@ -31,6 +30,16 @@ pub struct RecordSummary {
     pub offset_delta: i32,
     pub timestamp_ms: i64,
     pub has_key: bool,
+    /// The length of [`Record::fields`].
+    pub field_bytes: usize,
+}
+
+impl RecordSummary {
+    #[inline]
+    pub(super) fn of(record: &Record<'_>) -> RecordSummary {
+        let Record { offset_delta, timestamp_ms, key, fields, .. } = *record;
+        RecordSummary { offset_delta, timestamp_ms, has_key: key.is_some(), field_bytes: fields.len() }
+    }
 }
 
 /// Passes each record's summary to `take` until it breaks. Returns the number of uncompressed bytes scanned.
@@ -76,29 +85,45 @@ pub enum Keys {
     Malformed,
 }
 
-/// Checks that every record has a key, charging scanned bytes to `inflated_left`. `None` if that budget runs out.
-pub fn look_for_keys(batch: &[u8], header: &Header, inflated_left: &mut usize) -> Option<Keys> {
-    let left = std::mem::take(inflated_left);
-    if left == 0 && header.compression() != Some(Compression::None) {
-        return None;
-    }
-    // A small compressed batch must not cause a large error response.
-    let keyless_max = (batch.len() / RECORD_BYTES_MIN).min(KEYLESS_MAX);
-    let mut keyless = Vec::new();
-    let looked = scan(batch, header, left, |record| {
-        if record.has_key {
-            return ControlFlow::Continue(());
+/// Checks that every record has a key.
+pub fn look_for_keys(batch: &[u8], header: &Header) -> Keys {
+    let mut keyless = KeylessRecords::new(batch.len());
+    let looked = scan(batch, header, usize::MAX, |record| {
+        if !record.has_key {
+            keyless.push(record.offset_delta);
         }
-        keyless.push(record.offset_delta);
-        if keyless.len() < keyless_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if keyless.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
     match looked {
-        Ok(count) => {
-            *inflated_left = left.saturating_sub(count);
-            Some(if keyless.is_empty() { Keys::All } else { Keys::Missing { offset_deltas: keyless.into() } })
+        Ok(_) => keyless.finish().map_or(Keys::All, |offset_deltas| Keys::Missing { offset_deltas }),
+        Err(_) => Keys::Malformed,
+    }
+}
+
+/// The first records without a key. A small compressed batch must not cause a large error response.
+pub(super) struct KeylessRecords {
+    offset_deltas: Vec<i32>,
+    count_max: usize,
+}
+
+impl KeylessRecords {
+    pub(super) fn new(batch_bytes: usize) -> KeylessRecords {
+        KeylessRecords { offset_deltas: Vec::new(), count_max: (batch_bytes / RECORD_BYTES_MIN).min(KEYLESS_MAX) }
+    }
+
+    fn is_full(&self) -> bool {
+        self.offset_deltas.len() >= self.count_max
+    }
+
+    pub(super) fn push(&mut self, offset_delta: i32) {
+        if !self.is_full() {
+            self.offset_deltas.push(offset_delta);
         }
-        Err(InflateError::TooLarge) if left < INFLATED_BYTES_MAX => None,
-        Err(_) => Some(Keys::Malformed),
+    }
+
+    /// `None` if every record had a key.
+    pub(super) fn finish(self) -> Option<Box<[i32]>> {
+        (!self.offset_deltas.is_empty()).then(|| self.offset_deltas.into())
     }
 }
 
@@ -177,6 +202,7 @@ impl Window<'_> {
         let _attributes = self.read(left, |bytes| bytes.split_off_first().copied())?;
         let timestamp_delta = self.read(left, varint::read_i64)?;
         let offset_delta = self.read(left, varint::read_i32)?;
+        let field_bytes = *left;
         let has_key = self.nullable(left)?;
         self.nullable(left)?;
         let header_count = self.read(left, varint::read_i32)?;
@@ -196,7 +222,7 @@ impl Window<'_> {
             true => header.max_timestamp_ms,
             false => header.base_timestamp_ms.wrapping_add(timestamp_delta),
         };
-        Ok(RecordSummary { offset_delta, timestamp_ms, has_key })
+        Ok(RecordSummary { offset_delta, timestamp_ms, has_key, field_bytes })
     }
 }
 
@@ -217,12 +243,7 @@ mod tests {
     /// The summaries according to the in-memory parser. `None` if the records are malformed.
     fn walked(batch: &Bytes, header: &Header) -> Option<Vec<RecordSummary>> {
         let inflated = inflate(batch, header).ok()?;
-        let glimpse = |record: super::super::Record<'_>| RecordSummary {
-            offset_delta: record.offset_delta,
-            timestamp_ms: record.timestamp_ms,
-            has_key: record.key.is_some(),
-        };
-        Records::of(&inflated, header).map(|record| record.ok().map(glimpse)).collect()
+        Records::of(&inflated, header).map(|record| record.ok().map(|record| RecordSummary::of(&record))).collect()
     }
 
     fn scanned(batch: &Bytes, header: &Header) -> Option<Vec<RecordSummary>> {
@@ -257,24 +278,21 @@ mod tests {
 
     #[test]
     fn a_decompression_bomb_stops_at_the_budget() {
-        // Avoid all zeros, which zstd compresses beyond the ratio limit.
-        let value: Vec<u8> =
-            (0..4u32 << 10).flat_map(|number| [(number.wrapping_mul(0x9e37_79b9) >> 24) as u8; 1 << 10]).collect();
-        let bomb = NewRecord { value: Some(value.into()), ..NewRecord::default() };
+        let bomb = NewRecord { value: Some(vec![0; 4 << 20].into()), ..NewRecord::default() };
         let with_key = NewRecord { key: Some(Bytes::from_static(b"k")), ..bomb.clone() };
         for (record, keys) in [(bomb, Keys::Missing { offset_deltas: Box::new([0]) }), (with_key, Keys::All)] {
             let plain = build(&[record], Numbering::NONE);
+            let within =
+                |batch: &Batch, bytes| scan(batch.bytes(), batch.header(), bytes, |_| ControlFlow::Continue(()));
             for number in 1..5 {
                 let batch = compressed(&plain, Compression::from_number(number).unwrap()).unwrap();
-                let look = |left: &mut usize| look_for_keys(batch.bytes(), batch.header(), left);
                 // Skipping a value still decompresses it, so the budget runs out before the result is known.
-                assert_eq!(look(&mut (1 << 20)), None, "{number}");
-                let mut left = usize::MAX;
-                assert_eq!(look(&mut left), Some(keys.clone()), "{number}");
-                assert!(usize::MAX - left > 4 << 20);
+                assert_eq!(within(&batch, 1 << 20), Err(InflateError::TooLarge), "{number}");
+                assert!(within(&batch, usize::MAX).unwrap() > 4 << 20);
+                assert_eq!(look_for_keys(batch.bytes(), batch.header()), keys, "{number}");
             }
-            let mut left = 0;
-            assert_eq!(look_for_keys(plain.bytes(), plain.header(), &mut left), Some(keys), "it is not compressed");
+            assert!(within(&plain, 0).is_ok(), "it is not compressed");
+            assert_eq!(look_for_keys(plain.bytes(), plain.header()), keys);
         }
     }
 }

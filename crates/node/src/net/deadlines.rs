@@ -182,7 +182,10 @@ impl Deadlines {
             self.gaps.retain(|_, gap| now_us < gap.since_us + GAP_LIFE_US);
         }
         let limit = match &submission.command {
-            Command::PublishIf { condition: Condition::Within { wait_ms }, .. } => {
+            Command::PublishIf {
+                condition: Condition::Within { wait_ms } | Condition::Valid { wait_ms: Some(wait_ms), .. },
+                ..
+            } => {
                 self.is_hurried = true;
                 self.limit(now_us, u64::from(*wait_ms))
             }

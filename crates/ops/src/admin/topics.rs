@@ -9,7 +9,7 @@ use super::{Admin, AdminError, Page, Query, Result, Scope, scope};
 use crate::history::Kind;
 use crate::text::units;
 use kernel::api::check::Check;
-use kernel::api::command::{Ack, AlterTopic, DeclareTopic, Describe, TopicSettings};
+use kernel::api::command::{Ack, AlterTopic, DeclareTopic, Describe, INHERITED_PREFIX, TopicSettings};
 use kernel::api::reply::Described;
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
@@ -221,6 +221,7 @@ impl Admin {
             })
         });
         let rule = Check::of_topic(&topic.name, &topic.settings.stored).and_then(|check| check.values.clone());
+        let set = topic.settings.stored.iter().filter(|(name, _)| !name.starts_with(INHERITED_PREFIX));
         Ok(TopicAnswer {
             name: topic.name.to_string(),
             topic_id: topic.id.to_string(),
@@ -233,7 +234,7 @@ impl Admin {
                 ack: TopicAck::of(&topic, &scope),
                 validation: rule.as_ref().map(|rule| if rule.is_full { "full" } else { "id" }.to_owned()),
                 subject: rule.map(|rule| rule.subject.to_string()),
-                set: topic.settings.stored.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+                set: set.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
             },
             partitions: partitions.collect(),
             next_after: (until < topic.partitions.len()).then(|| until as u32 - 1),

@@ -333,6 +333,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
     let mut info = NodeInfo {
         cluster_id: storage.cluster_id.as_str().into(),
         location: storage.mode().name().into(),
+        has_bucket: !settings.bucket_url.is_empty(),
         started_ms: Clock::start().now().wall_ms,
         queue_arguments: heads::TABLE.iter().find_map(|row| (row.head.queue_arguments)()),
         ..NodeInfo::default()

@@ -420,6 +420,8 @@ impl CopiedPartition {
 
 fn offer(topic: &Topic, target: &Arc<str>) -> Offer {
     let settings = &topic.settings;
+    // The target's broker has other defaults, so an inherited value becomes the target's own.
+    let carried = settings.in_force().filter(|(name, _)| CARRIED_SETTINGS.contains(name));
     Offer {
         source: topic.id,
         target: target.clone(),
@@ -429,7 +431,7 @@ fn offer(topic: &Topic, target: &Arc<str>) -> Offer {
         batch_bytes_max: settings.batch_bytes_max,
         compaction: settings.compaction,
         is_queue: settings.is_queue,
-        stored: settings.stored.iter().filter(|(name, _)| CARRIED_SETTINGS.contains(&&**name)).cloned().collect(),
+        stored: carried.map(|(name, value)| (name.into(), value.into())).collect(),
     }
 }
 

@@ -39,7 +39,13 @@ pub static CONFIGS: Section = Section {
     compare: pending!(|it| {
         // -1 sets no limit.
         let limit = |text: &str| text.trim().parse().unwrap_or(u64::MAX);
-        if limit(it.text("value")) >= limit(it.current["value"].as_str().unwrap_or_default()) {
+        let current = it.current["value"].as_str();
+        let is_safe = match it.name() {
+            // Compaction removes superseded records, and its end lets retention remove old records.
+            "log.cleanup.policy" => it.text("value").trim() == current.unwrap_or("delete").trim(),
+            _ => limit(it.text("value")) >= limit(current.unwrap_or_default()),
+        };
+        if is_safe {
             return Ok(Effect::Safe);
         }
         Ok(retention_loss(it).await?.map_or(Effect::Safe, Effect::Shortens))
@@ -50,7 +56,8 @@ pub static CONFIGS: Section = Section {
 };
 
 async fn retention_loss(config: &Object) -> Result<Option<Loss>> {
-    match config.name().strip_prefix("log.").filter(|name| name.starts_with("retention.")) {
+    match config.name().strip_prefix("log.").filter(|name| name.starts_with("retention.") || *name == "cleanup.policy")
+    {
         Some(setting) => config.admin.topic_default_loss(&config.namespace, setting).await,
         None => Ok(None),
     }

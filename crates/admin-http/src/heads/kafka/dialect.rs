@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 pub struct KafkaDialect {
     pub node_id: i32,
+    pub has_bucket: bool,
     pub default_partition_count: u32,
 }
 
@@ -50,7 +51,7 @@ impl LogDialect for KafkaDialect {
         Box::pin(async move {
             let command = head_kafka::admin::ask_defaults(&scope.catalog(), &scope.ctx, self.node_id);
             let Reply::Coordinated(defaults) = scope.ask(command).await? else { return Err(AdminError::wrong_reply()) };
-            head_kafka::admin::topic_settings(&scope.catalog(), defaults?, current, changes)
+            head_kafka::admin::topic_settings(&scope.catalog(), self.has_bucket, defaults?, current, changes)
                 .map_err(AdminError::invalid)
         })
     }

@@ -343,6 +343,7 @@ fn outcome_of(reply: Reply) -> Result<JobOutcome> {
             Err(AdminError::unavailable(format!("the destination takes no records now: {error:?}")))
         }
         Err(TooLarge { .. } | KeysUnknown | KeyMissing { .. } | Malformed | NotStored | OutOfSequence { .. })
+        | Err(Timestamp { .. })
         | Err(Invalid(_) | DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownTransactionalId) => {
             Ok(JobOutcome::Refused)
         }

@@ -14,7 +14,8 @@ use dialect::KafkaDialect;
 pub const PLUG: Plug = Plug {
     dialects: |values, node| {
         let default_partition_count = values.get::<u64>("kafka.default_partitions") as u32;
-        vec![Dialect::Logs(Box::new(KafkaDialect { node_id: node.node_id, default_partition_count }))]
+        let dialect = KafkaDialect { node_id: node.node_id, has_bucket: node.has_bucket, default_partition_count };
+        vec![Dialect::Logs(Box::new(dialect))]
     },
     exporter: Some(|_| Box::<metrics::LagExporter>::default()),
     ..Plug::NONE

@@ -210,11 +210,10 @@ fn decide(
     if partition.hosted.compaction.is_none() {
         return Ok(place);
     }
-    // A compacted topic needs a key on every record. Pass no extra budget: the scan limits decompression itself.
-    let mut unbounded = usize::MAX;
-    match batch::look_for_keys(publish.batch.bytes(), header, &mut unbounded) {
-        Some(Keys::All) => Ok(place),
-        Some(Keys::Missing { offset_deltas }) => Err(PublishError::KeyMissing { records: offset_deltas }),
-        Some(Keys::Malformed) | None => Err(PublishError::Malformed),
+    // A compacted topic needs a key on every record.
+    match batch::look_for_keys(publish.batch.bytes(), header) {
+        Keys::All => Ok(place),
+        Keys::Missing { offset_deltas } => Err(PublishError::KeyMissing { records: offset_deltas }),
+        Keys::Malformed => Err(PublishError::Malformed),
     }
 }

@@ -230,6 +230,7 @@ impl PlacementOps<'_> {
                 false => DeclareError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
         }
+        warn_of_unreachable_limit(&topic);
         ctx.audit_values(format_args!("topic {}", topic.name), "created", &Values::between(None, shown(&topic)));
         let rows = rows_of(&topic, self.journal.config().shard);
         self.put_topic(None, topic, rows, Some((ctx.connection, request_id, reply)));
@@ -312,6 +313,7 @@ impl PlacementOps<'_> {
             });
         }
         if let Some(before) = &before {
+            warn_of_unreachable_limit(&topic);
             let change = if before.settings == topic.settings { "added partitions" } else { "changed the settings" };
             let values = Values::between(shown(before), shown(&topic));
             ctx.audit_values(format_args!("topic {}", topic.name), change, &values);
@@ -588,6 +590,16 @@ impl PlacementOps<'_> {
         for (connection, request_id, reply) in replies {
             self.journal.reply_now(connection, request_id, log_failed(&reply));
         }
+    }
+}
+
+/// Many topics of other brokers allow far larger batches than they ever get, so such a limit is no reason to refuse.
+fn warn_of_unreachable_limit(topic: &Topic) {
+    let bytes_max = model::limits::BATCH_BYTES_MAX;
+    let wanted = topic.settings.in_force().find(|(name, _)| *name == "max.message.bytes");
+    if wanted.is_some_and(|(_, value)| value.trim().parse().is_ok_and(|bytes: usize| bytes > bytes_max)) {
+        let topic = &*topic.name;
+        tracing::warn!(topic, "max.message.bytes is accepted, but batches above {bytes_max} bytes are refused");
     }
 }
 

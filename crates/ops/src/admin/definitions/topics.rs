@@ -9,7 +9,7 @@ use crate::admin::dialect::SettingChanges;
 use crate::admin::loss::{self, Loss};
 use crate::admin::topics::{self, TopicChange};
 use crate::admin::{Admin, Query, Result, Scope};
-use kernel::api::command::{SOURCE_PREFIX, TopicSettings};
+use kernel::api::command::{INHERITED_PREFIX, SOURCE_PREFIX, TopicSettings};
 use kernel::catalog::Topic;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,8 @@ async fn list(admin: &Admin, namespace: &str) -> Result<Vec<Found>> {
 }
 
 fn describe(row: &mut Value, settings: &TopicSettings) {
-    let set = settings.stored.iter().filter(|(name, _)| !name.starts_with(SOURCE_PREFIX));
+    let is_derived = |name: &str| name.starts_with(SOURCE_PREFIX) || name.starts_with(INHERITED_PREFIX);
+    let set = settings.stored.iter().filter(|(name, _)| !is_derived(name));
     row["settings"] = set.map(|(name, value)| (&**name, &**value)).collect();
     row["sources"] = settings.sources().collect();
     row["indexed"] = settings.is_indexed.into();
@@ -138,5 +139,5 @@ impl Admin {
 }
 
 fn heirs_of_defaults(scope: &Scope) -> Vec<Arc<Topic>> {
-    scope.catalog().topics(&scope.ctx).filter(|topic| !topic.settings.is_queue).cloned().collect()
+    scope.catalog().topics(&scope.ctx).filter(|topic| !topic.settings.is_queue && !topic.is_mirror()).cloned().collect()
 }

@@ -64,6 +64,7 @@ fn nothing_is_deleted_or_shortened_without_prune_and_its_question() {
         (json!({ "topics": [{ "name": "t", "settings": { "retention.ms": "7" } }] }), "2 messages"),
         (json!({ "topics": [{ "name": "t", "settings": { "retention.ms": "1h" } }] }), "0 messages"),
         (json!({ "kafka_configs": [{ "name": "log.retention.ms", "value": "7" }] }), "up to 2 messages"),
+        (json!({ "kafka_configs": [{ "name": "log.cleanup.policy", "value": "compact" }] }), "up to 2 messages"),
         (json!({ "policies": [{ "name": "p", "pattern": "q", "definition": { "max-length": 1 } }] }), "0 messages"),
         (json!({ "queues": [{ "name": "q", "arguments": { "x-retention-ms": 60_000 } }] }), "0 messages"),
         (json!({ "settings": [{ "name": "audit.bytes_max", "value": "1MiB" }] }), "0 messages"),
@@ -76,6 +77,21 @@ fn nothing_is_deleted_or_shortened_without_prune_and_its_question() {
     apply(&cli, "--prune", file).fails(2, "This deletes 2 messages.");
     apply(&cli, "--prune --yes", json!({ "topics": [{ "name": "no spaces" }] })).fails(1, "nothing is deleted");
     assert_eq!(cli.run("definitions export").ok(), before);
+}
+
+#[test]
+fn a_default_of_the_broker_acts_on_a_topic_without_becoming_its_own_setting() {
+    let cli = Cli::new();
+    cli.run("topic create old").ok();
+    let file = json!({ "kafka_configs": [{ "name": "log.cleanup.policy", "value": "compact" }] });
+    apply(&cli, "--prune --yes", file).ok();
+    cli.run("topic create new --config max.message.bytes=52428800").ok();
+    for topic in ["old", "new"] {
+        cli.run_with(&format!("produce {topic}"), "no key\n").fails(1, "key");
+        assert!(!cli.run(&format!("topic describe {topic} --json")).ok().contains("cleanup.policy"));
+    }
+    assert_eq!(cli.run("definitions export").ok().matches("cleanup.policy").count(), 1);
+    assert_eq!(cli.http("GET /v1/topics/new")["settings"]["batch_bytes_max"], 16 << 20);
 }
 
 #[test]

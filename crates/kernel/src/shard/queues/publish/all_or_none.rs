@@ -100,9 +100,8 @@ impl QueueOps<'_> {
         for id in plan.queues.iter().copied() {
             let Some(live) = self.queue(id) else {
                 let log = self.journal.state().topics.of_log(id);
-                let mut unbounded = usize::MAX;
                 if log.is_some_and(|log| log.settings.compaction.is_some())
-                    && batch::look_for_keys(batch.bytes(), batch.header(), &mut unbounded) != Some(Keys::All)
+                    && batch::look_for_keys(batch.bytes(), batch.header()) != Keys::All
                 {
                     return Err(RouteFailure::NoKey);
                 }

@@ -95,10 +95,7 @@ impl QueueOps<'_> {
         let count = topic.partitions.len();
         let batch = record_meta::strip_all(incoming.batch);
         let batch = if topic.settings.is_queue { stamped_at_arrival(now, batch) } else { batch };
-        let mut unbounded = usize::MAX;
-        if topic.settings.compaction.is_some()
-            && batch::look_for_keys(batch.bytes(), batch.header(), &mut unbounded) != Some(Keys::All)
-        {
+        if topic.settings.compaction.is_some() && batch::look_for_keys(batch.bytes(), batch.header()) != Keys::All {
             return None;
         }
         let mut last = Lsn(0);
