@@ -87,7 +87,7 @@ fn a_topic_is_described_with_overrides_and_defaults() {
     for mut client in clients() {
         client.make_topic_with("t", 1, &[("retention.bytes", "5")]);
         let result = describe(&mut client, TOPIC, "t", None);
-        assert_eq!((result.error_code, result.configs.len()), (0, 40));
+        assert_eq!((result.error_code, result.configs.len()), (0, 44));
         let row = |name: &str| result.configs.iter().find(|row| row.name.as_str() == name).unwrap();
         let given = row("retention.bytes");
         assert_eq!((given.value.as_deref(), given.config_source, given.config_type), (Some("5"), 1, 5));
@@ -116,10 +116,10 @@ fn only_requested_keys_are_described() {
         if version >= 3 {
             let answer = client.call(version, &request.with_include_documentation(true));
             assert!(answer.results[0].configs[0].documentation.as_ref().unwrap().starts_with("Acts."));
-            assert!(answer.results[0].configs[1].documentation.as_ref().unwrap().starts_with("Kept and listed."));
+            assert!(answer.results[0].configs[1].documentation.as_ref().unwrap().starts_with("Harmless here."));
         }
     }
-    assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).configs.len(), 40, "no key is every key");
+    assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).configs.len(), 44, "no key is every key");
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_wrong_change_has_its_code_and_changes_nothing() {
         ("retention.ms", "9223372036854775808"),
         ("segment.bytes", "1.5"),
         ("segment.bytes", "2147483648"),
-        ("max.message.bytes", "16777217"),
+        ("max.message.bytes", "2147483648"),
         ("min.cleanable.dirty.ratio", "1.1"),
         ("preallocate", "yes"),
         ("message.timestamp.type", "Now"),
@@ -398,7 +398,7 @@ fn a_default_given_to_the_broker_acts_upon_every_topic_without_a_value_of_its_ow
         assert_eq!(answer.responses[0].error_code, 0);
         assert_eq!(value(&mut client, TOPIC, "t0", "max.message.bytes"), some("1048588", 5));
         assert_eq!((large(&mut client, "t0"), large(&mut client, "auto")), (0, 0));
-        for wrong in ["16777217", "-1", "x"] {
+        for wrong in ["2147483648", "-1", "x"] {
             assert_eq!(change(&mut client, BROKER, "", &[("message.max.bytes", SET, Some(wrong))]), 42);
         }
     }

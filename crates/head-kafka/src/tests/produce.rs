@@ -155,8 +155,8 @@ fn message_sets_of_old_clients_are_refused_as_invalid_records() {
 #[test]
 fn zstd_needs_version_7() {
     let mut client = Client::with_topic("t", 1);
-    // The payload need not be valid zstd, because the broker does not decompress it.
-    let batch = changed(21, &[0, 4]);
+    let [batch, _] = small_and_large(Compression::Zstd, Numbering::NONE);
+    let batch = Some(batch.bytes().clone());
     assert_eq!(only(client.call(6, &produce_request("t", 0, 1, batch.clone()))).error_code, 76);
     assert_eq!(only(client.call(7, &produce_request("t", 0, 1, batch))).error_code, 0);
 }
@@ -283,7 +283,7 @@ fn a_topic_of_the_brokers_time_has_its_batches_stamped() {
 #[test]
 fn record_times_far_from_the_clock_are_refused() {
     let mut client = Client::with_topic("t", 1);
-    let at = |time: u64| changed(35, &time.to_be_bytes());
+    let at = |time: u64| changed(27, &time.to_be_bytes());
     assert_eq!(refused(&mut client, at(WALL_MS + 3_600_001)), 32);
     assert_eq!(only(client.call(9, &produce_request("t", 0, 1, at(WALL_MS + 3_600_000)))).error_code, 0);
     client.make_topic_with("u", 1, &[("message.timestamp.before.max.ms", "1000")]);
