@@ -37,6 +37,9 @@ use std::ops::Range;
 
 /// The key that all records share under [`Order::Source`].
 const WHOLE_SOURCE: u64 = 1;
+/// The search for further records of a reply's key ends this many offsets after the key's first record in the reply.
+/// Each record on the way gets an entry, so without a bound a backlog of distinct keys would fill the ledger.
+const LOOKAHEAD_MAX: u64 = 1_000;
 
 /// The durable change of a ledger. A snapshot is the change from an empty ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -113,6 +116,18 @@ pub(crate) struct Pass<'a> {
     pub limits: Limits,
     /// Entries that may join the reply because the reply has their predecessors. Starts empty.
     pub followers: BTreeSet<u64>,
+    /// The reply takes all records that it can get of one key, before it takes a record of another key.
+    pub fills_by_key: bool,
+    /// The key whose records the reply is taking under `fills_by_key`. Starts as `None`.
+    pub run: Option<KeyRun>,
+}
+
+/// Consecutive records of one key in a reply, with the offsets of the first and the last.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyRun {
+    key: u64,
+    first: u64,
+    last: u64,
 }
 
 #[derive(Debug, Default)]
@@ -292,6 +307,11 @@ impl GroupLedger {
         }
         // An earlier pass may have seen further, into an open transaction.
         let end = log.end();
+        if let Some(stored) = pass.run.and_then(|run| self.next_of_run(run, pass, log))
+            && let Some(entry) = self.entries.get(stored.offset.0)
+        {
+            return Ok(Some((stored, entry.deliveries)));
+        }
         loop {
             let known = self.entries.first_ready().into_iter().chain(pass.followers.first().copied()).min();
             let known = known.filter(|offset| *offset < end);
@@ -311,6 +331,32 @@ impl GroupLedger {
             {
                 return Ok(Some((stored, entry.deliveries)));
             }
+        }
+    }
+
+    /// Finds the next record of the run's key. A stall only ends the run: an error would end the whole reply, although
+    /// other keys may have records in memory.
+    fn next_of_run<L: Log>(&mut self, run: KeyRun, pass: &mut Pass<'_>, log: &mut L) -> Option<StoredRecord> {
+        let end = log.end();
+        let follower = self.entries.chain(run.key, run.last + 1).next();
+        if let Some(offset) = follower {
+            let may_follow = offset < end && pass.followers.contains(&offset);
+            return if may_follow { self.revisit(offset, pass, log.at(offset).ok()?) } else { None };
+        }
+        loop {
+            let found = match self.summary.skipped.get(&run.key).copied() {
+                Some(skipped) if skipped.from < end => self.rescan(run.key, skipped, pass, log.at(skipped.from).ok()?),
+                None if self.may_scan(pass, end) && self.summary.frontier - run.first < LOOKAHEAD_MAX => {
+                    self.scan(pass, log.at(self.summary.frontier).ok()?)
+                }
+                _ => return None,
+            };
+            let Some(stored) = found else { continue };
+            if self.entries.get(stored.offset.0).is_some_and(|entry| entry.key == run.key) {
+                return Some(stored);
+            }
+            // The record may follow an earlier run of this reply, and no index would then list it as ready.
+            pass.followers.insert(stored.offset.0);
         }
     }
 
@@ -409,6 +455,9 @@ impl GroupLedger {
         if entry.key != UNORDERED && pass.order != Order::KeyAlone {
             pass.followers.extend(self.entries.chain(entry.key, offset + 1).next());
         }
+        let first = pass.run.filter(|run| run.key == entry.key).map_or(offset, |run| run.first);
+        let run = KeyRun { key: entry.key, first, last: offset };
+        pass.run = (pass.fills_by_key && entry.key != UNORDERED).then_some(run);
         entry
     }
 

@@ -47,6 +47,7 @@ fn op() -> impl Strategy<Value = Op> {
 struct StallingLog {
     records: Vec<Bytes>,
     lookups: u64,
+    never_stalls: bool,
 }
 
 impl Log for StallingLog {
@@ -60,7 +61,7 @@ impl Log for StallingLog {
         self.lookups += 1;
         let record = self.records[offset as usize].clone();
         let stored = StoredRecord { offset: Offset(offset), timestamp_ms: 0, origin: Origin::VERBATIM, record };
-        if self.lookups.is_multiple_of(3) { Err(()) } else { Ok(Slot::Record(stored)) }
+        if self.lookups.is_multiple_of(3) && !self.never_stalls { Err(()) } else { Ok(Slot::Record(stored)) }
     }
 }
 
@@ -86,6 +87,7 @@ struct Pair {
     stamp: u64,
     now_ms: u64,
     leased_max: Option<usize>,
+    fills_by_key: bool,
 }
 
 fn through_bytes(delta: &Delta) -> Delta {
@@ -164,8 +166,20 @@ impl Pair {
         let limits = Limits { entries_max: usize::MAX, chain_max: 2, skipped_keys_max: 2, leased_max };
         let followers = BTreeSet::new();
         let first_ms = self.now_ms;
-        let mut pass =
-            Pass { stamp, until_ms, attempt: stamp, first_ms, order, filter: Some(&filter), limits, followers };
+        let filter = Some(&filter);
+        let fills_by_key = self.fills_by_key && order == Order::Key;
+        let mut pass = Pass {
+            stamp,
+            until_ms,
+            attempt: stamp,
+            first_ms,
+            order,
+            filter,
+            limits,
+            followers,
+            fills_by_key,
+            run: None,
+        };
         self.ledger.expire(self.now_ms);
         for _ in 0..count {
             let first = (0..self.plain.len()).find(|at| self.is_leasable(order, *at));
@@ -217,10 +231,11 @@ proptest! {
     fn a_ledger_agrees_with_the_plain_model(
         order in prop::sample::select(vec![Order::None, Order::Key, Order::Key, Order::KeyAlone, Order::Source]),
         leased_max in prop::option::weighted(0.3, 1..6usize),
+        fills_by_key in any::<bool>(),
         ops in prop::collection::vec(op(), 0..200),
     ) {
         // A deadline of 0 means "no lease" in an entry, and no wall clock reads 0.
-        let mut pair = Pair { leased_max, now_ms: 1, ..Pair::default() };
+        let mut pair = Pair { leased_max, fills_by_key, now_ms: 1, ..Pair::default() };
         for op in ops.into_iter().chain([Op::Wait(100), Op::Lease { count: 200, ms: 1 }]) {
             pair.run(order, op);
         }
@@ -246,4 +261,14 @@ fn a_stuck_key_takes_constant_memory_and_holds_up_no_other_key() {
     pair.run(Order::Key, Op::Lease { count: 1, ms: 9 });
     assert_eq!(pair.receipts, [(0, 1), (300, 2)]);
     assert_eq!((pair.ledger.entries().len(), pair.ledger.backlog(301)), (3, 299));
+}
+
+#[test]
+fn the_search_for_more_of_a_key_is_bounded() {
+    let mut pair = Pair { fills_by_key: true, ..Pair::default() };
+    pair.log.never_stalls = true;
+    pair.append(Order::Key, Some(0), true);
+    (0..2 * LOOKAHEAD_MAX).for_each(|_| pair.append(Order::Key, None, true));
+    pair.run(Order::Key, Op::Lease { count: 2, ms: 9 });
+    assert_eq!((&pair.receipts[..], pair.ledger.summary.frontier), (&[(0, 1), (1, 1)][..], LOOKAHEAD_MAX));
 }

@@ -14,7 +14,7 @@ use super::{LeaseOps, may_use};
 use crate::api::command::Ctx;
 use crate::api::demand::PORTION_BYTES_MAX;
 use crate::api::find::message_id;
-use crate::api::lease::{Acquire, Form, LeaseError, QUEUE_GROUP, STAMPS_PER_MS, Source};
+use crate::api::lease::{Acquire, Form, LeaseError, Order, QUEUE_GROUP, STAMPS_PER_MS, Source};
 use crate::api::queue::VOLATILE_FROM;
 use crate::api::reply::Reply;
 use crate::auth::{Action, Resource};
@@ -250,12 +250,14 @@ impl LeaseOps<'_> {
             attempt: reply.attempt,
             first_ms: self.queue(target.id).map_or(0, |_| self.now.wall_ms),
             order: match self.queue(target.id).is_some_and(|live| live.ledger.settings().order_by_key) {
-                true if acquire.order == crate::api::lease::Order::None => crate::api::lease::Order::KeyAlone,
+                true if acquire.order == Order::None => Order::KeyAlone,
                 _ => acquire.order,
             },
             filter: acquire.filter.as_ref(),
             limits: Limits { entries_max, leased_max, ..LIMITS },
             followers: BTreeSet::new(),
+            fills_by_key: acquire.order == Order::Key && self.queue(target.id).is_some(),
+            run: None,
         };
         let own_rules = self.queue(target.id).map(|live| live.ledger.settings()).filter(|rules| rules.counts_failures);
         let own_max = own_rules.and_then(|rules| rules.failures_max).map(|max| max.saturating_add(1));
