@@ -160,6 +160,7 @@ pub enum Start {
 pub enum Order {
     None,
     /// A record waits while a record with the same key is leased or delayed. Records without a key never wait.
+    /// A queue fills a reply from one key first, and so leaves the other keys to other receivers.
     Key,
     /// A record waits while any record of its source is leased or delayed.
     Source,
@@ -411,6 +412,9 @@ pub enum Resolution {
     Reject(Option<DeadLetters>),
     /// Like `Ack`, but also after the lease has run out, until the record's next delivery. A release ends this chance.
     AckLate,
+    /// Like `Extend`, but also starts a lease again that has run out, until the record's next delivery. Unfit for
+    /// [`Order::Key`], where another receiver may hold an earlier record of the key by then. Needs format 5.
+    ExtendLate { lease_ms: u64 },
 }
 
 /// One result for each receipt of a [`Resolve`], in order.

@@ -38,6 +38,7 @@ fn op() -> impl Strategy<Value = Op> {
         Just(Resolution::AckLate),
         Just(Resolution::Reject(Some(dead_letters()))),
         (0..60u64).prop_map(|lease_ms| Resolution::Extend { lease_ms }),
+        (0..60u64).prop_map(|lease_ms| Resolution::ExtendLate { lease_ms }),
         (0..2u64, any::<bool>()).prop_map(|(far, counts)| Resolution::Release { delay_ms: far * 25, counts }),
     ];
     prop_oneof![
@@ -182,11 +183,12 @@ impl Pair {
             // A late acknowledgement may meet the entry of a record that has gone, and then changes nothing.
             return assert!(result.is_err() || how == Resolution::AckLate);
         };
-        let is_valid = plain.stamp == receipt.stamp && (now_ms < plain.until_ms || how == Resolution::AckLate);
+        let may_be_late = matches!(how, Resolution::AckLate | Resolution::ExtendLate { .. });
+        let is_valid = plain.stamp == receipt.stamp && (now_ms < plain.until_ms || may_be_late);
         assert_eq!(result.is_ok(), is_valid);
         match how {
             _ if !is_valid => {}
-            Resolution::Extend { lease_ms } => plain.until_ms = now_ms + lease_ms,
+            Resolution::Extend { lease_ms } | Resolution::ExtendLate { lease_ms } => plain.until_ms = now_ms + lease_ms,
             Resolution::Release { delay_ms, counts } => {
                 let deliveries = plain.deliveries - u32::from(!counts);
                 *plain = Plain { deliveries, stamp: 0, until_ms: now_ms + delay_ms, ..*plain };

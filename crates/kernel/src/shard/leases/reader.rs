@@ -243,6 +243,13 @@ impl<'a> Reader<'a> {
         self.source.queue.is_some_and(|live| live.ledger.is_out(offset))
     }
 
+    /// False if the record has left its queue or is leaving, or if the queue serves consumers now.
+    pub(super) fn is_leasable(&self, offset: u64) -> bool {
+        let is_closed =
+            self.source.queue.is_some_and(|live| live.ledger.has_connections() || live.ledger.is_done(offset));
+        !is_closed && !self.is_out(offset)
+    }
+
     /// True if the last record found is in a queue and has outlived its TTL.
     pub(super) fn is_expired(&self, stored: &StoredRecord, now_ms: u64) -> bool {
         self.source.queue.is_some_and(|live| {

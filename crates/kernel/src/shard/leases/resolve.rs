@@ -50,7 +50,10 @@ impl LeaseOps<'_> {
         results: &mut Resolved,
         unreadable: &BTreeSet<PartitionId>,
     ) -> Result<Reply, Wait> {
-        let extends = resolve.runs.iter().any(|(how, _)| matches!(how, Resolution::Extend { .. }));
+        let extends = resolve
+            .runs
+            .iter()
+            .any(|(how, _)| matches!(how, Resolution::Extend { .. } | Resolution::ExtendLate { .. }));
         if extends && !self.journal.has_capacity_for_consumers() {
             return Err(Wait::Stalled(Stall::Yield));
         }
@@ -92,7 +95,7 @@ impl LeaseOps<'_> {
                 Resolution::Ack | Resolution::AckLate => Event::Acknowledged,
                 Resolution::Release { .. } => Event::Released,
                 Resolution::Reject(_) => Event::Rejected,
-                Resolution::Extend { .. } => continue,
+                Resolution::Extend { .. } | Resolution::ExtendLate { .. } => continue,
             };
             let step = Step { event, connection: self.journal.tracer.actor, group: Some(&resolve.group) };
             let done = receipts.iter().zip(own).filter(|(_, result)| result.is_ok());
@@ -143,6 +146,7 @@ impl LeaseOps<'_> {
                 let Some(&Receipt { offset: Offset(offset), stamp, .. }) = receipts.next() else { return Ok(()) };
                 let checked = match how {
                     Resolution::AckLate if !reader.is_out(offset) => ledger.check_late(offset, stamp),
+                    Resolution::ExtendLate { .. } if reader.is_leasable(offset) => ledger.check_late(offset, stamp),
                     _ => ledger.check(offset, stamp, now_ms),
                 };
                 match (checked, how) {
@@ -152,7 +156,7 @@ impl LeaseOps<'_> {
                         continue;
                     }
                     (Ok(_), Resolution::Ack | Resolution::AckLate) => ledger.ack(offset),
-                    (Ok(entry), Resolution::Extend { lease_ms }) => {
+                    (Ok(entry), Resolution::Extend { lease_ms } | Resolution::ExtendLate { lease_ms }) => {
                         ledger.extend(offset, entry, now_ms.saturating_add(*lease_ms));
                     }
                     (Ok(entry), Resolution::Release { delay_ms, counts }) => {
