@@ -153,6 +153,8 @@ pub struct NodeInfo {
     pub has_bucket: bool,
     /// The start of the process, in milliseconds since 1970.
     pub started_ms: u64,
+    /// The storage is encrypted at rest.
+    pub is_encrypted_at_rest: bool,
     /// `None` if no head of the node defines the arguments of queues.
     pub queue_arguments: Option<Arc<dyn QueueArguments>>,
 }

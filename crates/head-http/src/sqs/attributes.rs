@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The attributes and tags of a queue: their ranges, their defaults and their place among the queue's arguments.
+//! The attributes and tags of a queue: their checks by `table.rs`, and their place among the queue's arguments.
 //!
 //! ```text
 //! sqs.NAME                        an attribute as text, if a client has set the attribute
@@ -12,10 +12,14 @@
 //! Must not know: other queues, or rights. Source: Amazon SQS API Reference, `SetQueueAttributes`.
 
 use super::addresses::name_in_arn;
+use super::table::{self, Attribute, Number, OF_QUEUES, RETENTION_S, Values};
+use super::table::{CONTENT_BASED, CREATED, ENCRYPTS, FIFO_QUEUE, POLICY, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
+use super::table::{SCOPE, THROUGHPUT};
 use super::wire::{Code, SqsError, Texts, is_text};
+use contract::NodeInfo;
 use contract::arguments::{CHECKED_BY, NAME_BYTES_MAX, OwnArguments};
+use contract::support::Support;
 use serde_json::{Map, Value, json};
-use std::ops::RangeInclusive;
 
 /// Starts the name of each of SQS's arguments.
 pub const PREFIX: &str = "sqs.";
@@ -26,39 +30,6 @@ const TAG_VALUE_CHARS_MAX: usize = 256;
 /// AWS's limit for `Policy`. The other documents are far smaller.
 const DOCUMENT_BYTES_MAX: usize = 8 * 1024;
 const ALLOWED_SOURCES_MAX: usize = 10;
-
-pub const FIFO_QUEUE: &str = "FifoQueue";
-pub const REDRIVE_POLICY: &str = "RedrivePolicy";
-pub const CREATED: &str = "CreatedTimestamp";
-pub const MODIFIED: &str = "LastModifiedTimestamp";
-const REDRIVE_ALLOW_POLICY: &str = "RedriveAllowPolicy";
-const CONTENT_BASED: &str = "ContentBasedDeduplication";
-const SCOPE: &str = "DeduplicationScope";
-const THROUGHPUT: &str = "FifoThroughputLimit";
-
-/// An attribute that is a whole number.
-pub struct Number {
-    name: &'static str,
-    pub range: RangeInclusive<u64>,
-    default: u64,
-}
-
-pub const DELAY_S: Number = Number { name: "DelaySeconds", range: 0..=900, default: 0 };
-pub const MESSAGE_BYTES: Number = Number { name: "MaximumMessageSize", range: 1024..=1 << 20, default: 1 << 20 };
-pub const WAIT_S: Number = Number { name: "ReceiveMessageWaitTimeSeconds", range: 0..=20, default: 0 };
-pub const VISIBILITY_S: Number = Number { name: "VisibilityTimeout", range: 0..=43_200, default: 30 };
-const RETENTION_S: Number = Number { name: "MessageRetentionPeriod", range: 60..=1_209_600, default: 345_600 };
-const KEY_REUSE_S: Number = Number { name: "KmsDataKeyReusePeriodSeconds", range: 60..=86_400, default: 300 };
-
-/// The attributes of FIFO queues, each with its values. The first value is the default.
-const FIFO_WORDS: [(&str, [&str; 2]); 3] = [
-    (CONTENT_BASED, ["false", "true"]),
-    (SCOPE, ["queue", "messageGroup"]),
-    (THROUGHPUT, ["perQueue", "perMessageGroupId"]),
-];
-/// The attributes without a default. The empty text removes such an attribute.
-const OPTIONAL: [&str; 5] = ["Policy", REDRIVE_POLICY, REDRIVE_ALLOW_POLICY, "KmsMasterKeyId", KEY_REUSE_S.name];
-const ENCRYPTS: &str = "SqsManagedSseEnabled";
 
 /// The stored attributes and tags of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,16 +66,6 @@ impl Attributes {
             new.0.texts.insert(FIFO_QUEUE.to_owned(), "true".to_owned());
         }
         new
-    }
-
-    /// True if a client may ask for this attribute, even where a queue lacks the attribute.
-    pub fn is_known(name: &str) -> bool {
-        let fifo_names = FIFO_WORDS.iter().map(|(name, _)| name);
-        OPTIONAL
-            .iter()
-            .chain(fifo_names)
-            .chain(&[FIFO_QUEUE, CREATED, MODIFIED, RETENTION_S.name])
-            .any(|it| *it == name)
     }
 
     fn text(&self, name: &str) -> Option<&str> {
@@ -161,13 +122,13 @@ impl Attributes {
     ///
     /// # Errors
     /// The first unknown name or invalid value. The attributes may have changed in part.
-    pub fn set(&mut self, values: &Texts) -> Result<(), SqsError> {
+    pub fn set(&mut self, values: &Texts, node: &NodeInfo) -> Result<(), SqsError> {
         for (name, value) in values {
             if name == RETENTION_S.name {
                 self.0.retention_ms = Some(RETENTION_S.checked(value)? * 1000);
                 continue;
             }
-            match self.stored_form(name, value)? {
+            match self.stored_form(name, value, node)? {
                 Some(text) => self.0.texts.insert(name.clone(), text),
                 None => self.0.texts.remove(name),
             };
@@ -182,61 +143,49 @@ impl Attributes {
     }
 
     /// `None` removes the attribute.
-    fn stored_form(&self, name: &str, value: &str) -> Result<Option<String>, SqsError> {
-        if value.is_empty() && OPTIONAL.contains(&name) {
-            return Ok(None);
+    fn stored_form(&self, name: &str, value: &str, node: &NodeInfo) -> Result<Option<String>, SqsError> {
+        let attribute = table::find(OF_QUEUES, name).ok_or_else(|| unknown_name(name))?;
+        match (&attribute.values, attribute.support) {
+            (Values::Text | Values::OptionalNumber(_), _) if value.is_empty() => Ok(None),
+            (_, Support::Refused(why)) => Err(invalid_value(name, why)),
+            (Values::Number(number) | Values::OptionalNumber(number), _) => {
+                Ok(Some(number.checked(value)?.to_string()))
+            }
+            (Values::FifoWord(words), _) if self.is_fifo() => Ok(Some(word_of(name, value, *words)?.to_owned())),
+            (Values::FifoWord(_) | Values::ReadOnly, _) => Err(unknown_name(name)),
+            (Values::Switch, _) => self.stored_switch(name, word_of(name, value, ["false", "true"])? == "true", node),
+            (Values::Text, _) => stored_document(name, value).map(Some),
         }
-        let numbers = [DELAY_S, MESSAGE_BYTES, WAIT_S, VISIBILITY_S, KEY_REUSE_S];
-        if let Some(number) = numbers.iter().find(|number| number.name == name) {
-            return Ok(Some(number.checked(value)?.to_string()));
-        }
-        if let Some((_, words)) = FIFO_WORDS.iter().find(|(known, _)| *known == name && self.is_fifo()) {
-            let word = words.iter().find(|word| word.eq_ignore_ascii_case(value));
-            let why = || invalid_value(name, &format!("Must be {} or {}.", words[0], words[1]));
-            return Ok(Some(word.ok_or_else(why)?.to_string()));
-        }
-        let in_redrive = |why: &str| {
-            Code::InvalidParameterValue.because(format!("Value {value} for parameter {name} is invalid. Reason: {why}"))
-        };
+    }
+
+    fn stored_switch(&self, name: &str, is_on: bool, node: &NodeInfo) -> Result<Option<String>, SqsError> {
         match name {
-            FIFO_QUEUE if value.eq_ignore_ascii_case(&self.is_fifo().to_string()) => {
-                Ok(self.text(FIFO_QUEUE).map(str::to_owned))
+            FIFO_QUEUE if is_on == self.is_fifo() => Ok(self.text(FIFO_QUEUE).map(str::to_owned)),
+            FIFO_QUEUE => Err(invalid_value(name, "A queue never changes its type.")),
+            // Terraform reads a value back until the queue shows it, so an encrypted queue remembers `false`.
+            ENCRYPTS if node.is_encrypted_at_rest => Ok((!is_on).then(|| "false".to_owned())),
+            ENCRYPTS if is_on => {
+                Err(invalid_value(name, "This broker does not encrypt. Start a new broker with `encryption.key_file`."))
             }
-            FIFO_QUEUE => Err(invalid_value(name, "Must be true or false, and a queue never changes its type.")),
-            ENCRYPTS if value.eq_ignore_ascii_case("false") => Ok(None),
-            ENCRYPTS | "KmsMasterKeyId" => {
-                Err(invalid_value(name, "Polylog does not encrypt messages. Encrypt the disk or the bucket."))
-            }
-            "Policy" => check_policy(value).map(|()| Some(value.to_owned())).map_err(|why| invalid_value(name, why)),
-            REDRIVE_POLICY => {
-                let (arn, count) = read_redrive_policy(value).map_err(in_redrive)?;
-                Ok(Some(json!({ "deadLetterTargetArn": arn, "maxReceiveCount": count }).to_string()))
-            }
-            REDRIVE_ALLOW_POLICY => read_allowed_sources(value).map(|_| Some(value.to_owned())).map_err(in_redrive),
+            ENCRYPTS => Ok(None),
             _ => Err(unknown_name(name)),
         }
     }
 
-    /// Every attribute that the queue has, with the defaults. Without a retention, a queue has no such attribute.
-    pub fn shown(&self) -> Texts {
-        let numbers = [DELAY_S, MESSAGE_BYTES, WAIT_S, VISIBILITY_S];
-        let mut shown: Texts = numbers.iter().map(|it| (it.name.to_owned(), self.number(it).to_string())).collect();
-        shown.insert(ENCRYPTS.to_owned(), "false".to_owned());
-        if let Some(retention_ms) = self.0.retention_ms {
-            shown.insert(RETENTION_S.name.to_owned(), (retention_ms / 1000).to_string());
-        }
-        for name in OPTIONAL.into_iter().chain([CREATED, MODIFIED]) {
-            if let Some(text) = self.text(name).filter(|text| is_text(text)) {
-                shown.insert(name.to_owned(), text.to_owned());
-            }
-        }
-        if self.is_fifo() {
-            shown.insert(FIFO_QUEUE.to_owned(), "true".to_owned());
-            for (name, words) in FIFO_WORDS {
-                shown.insert(name.to_owned(), words[usize::from(self.text(name) == Some(words[1]))].to_owned());
-            }
-        }
-        shown
+    /// Every attribute that the queue stores, with the defaults. Without a retention, a queue has no such attribute.
+    pub fn shown(&self, node: &NodeInfo) -> Texts {
+        let shown = |&Attribute { name, ref values, .. }: &Attribute| {
+            let text = match (name, values) {
+                _ if name == RETENTION_S.name => (self.0.retention_ms? / 1000).to_string(),
+                (ENCRYPTS, _) => (node.is_encrypted_at_rest && self.text(name) != Some("false")).to_string(),
+                (FIFO_QUEUE, _) | (_, Values::FifoWord(_)) if !self.is_fifo() => return None,
+                (_, Values::FifoWord(words)) => words[usize::from(self.text(name) == Some(words[1]))].to_owned(),
+                (_, Values::Number(number)) => self.number(number).to_string(),
+                _ => self.text(name).filter(|text| is_text(text))?.to_owned(),
+            };
+            Some((name.to_owned(), text))
+        };
+        OF_QUEUES.iter().filter_map(shown).collect()
     }
 
     pub fn tags(&self) -> Texts {
@@ -281,6 +230,26 @@ pub fn unknown_name(name: &str) -> SqsError {
 
 fn invalid_value(name: &str, why: &str) -> SqsError {
     Code::InvalidAttributeValue.because(format!("Invalid value for the parameter {name}. Reason: {why}"))
+}
+
+fn word_of(name: &str, value: &str, words: [&'static str; 2]) -> Result<&'static str, SqsError> {
+    let word = words.into_iter().find(|word| word.eq_ignore_ascii_case(value));
+    word.ok_or_else(|| invalid_value(name, &format!("Must be {} or {}.", words[0], words[1])))
+}
+
+fn stored_document(name: &str, value: &str) -> Result<String, SqsError> {
+    let in_redrive = |why: &str| {
+        Code::InvalidParameterValue.because(format!("Value {value} for parameter {name} is invalid. Reason: {why}"))
+    };
+    match name {
+        POLICY => check_policy(value).map(|()| value.to_owned()).map_err(|why| invalid_value(name, why)),
+        REDRIVE_POLICY => {
+            let (arn, count) = read_redrive_policy(value).map_err(in_redrive)?;
+            Ok(json!({ "deadLetterTargetArn": arn, "maxReceiveCount": count }).to_string())
+        }
+        REDRIVE_ALLOW_POLICY => read_allowed_sources(value).map(|_| value.to_owned()).map_err(in_redrive),
+        _ => Err(unknown_name(name)),
+    }
 }
 
 fn read_document(text: &str) -> Result<Map<String, Value>, &'static str> {

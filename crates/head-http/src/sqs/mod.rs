@@ -6,6 +6,7 @@
 //! | `wire/` | SQS's JSON and Query protocols, and AWS's errors |
 //! | `operations/` | the meaning of each operation |
 //! | `queue.rs`, `attributes.rs`, `addresses.rs` | a queue with its rights, settings and names |
+//! | `table.rs` | every attribute of SQS, with its effect here |
 //! | `record.rs` | a message as a record |
 //! | `coordinator.rs` | deduplication and sequence numbers |
 
@@ -16,6 +17,7 @@ mod errors;
 mod operations;
 pub(crate) mod queue;
 mod record;
+pub mod table;
 pub mod wire;
 
 pub(crate) use coordinator::Deduplicator;

@@ -7,7 +7,8 @@
 //!
 //! No node caches attributes. A lookup waits for no write, and a changed attribute applies to the next request.
 
-use super::attributes::{Attributes, PREFIX, RedrivePolicy, VISIBILITY_S};
+use super::attributes::{Attributes, PREFIX, RedrivePolicy};
+use super::table::VISIBILITY_S;
 use crate::Call;
 use contract::tasks::Task;
 use kernel::api::lease::{Acquire, DeadLetters, Order, QUEUE_GROUP, Source};

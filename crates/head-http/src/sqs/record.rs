@@ -16,6 +16,7 @@
 //! Owns: the rules for a message's content. Must not know: queues.
 //! Invariant: the head trusts the header `sqs` only under its own origin.
 
+use super::table::{self, OF_SENDS, TRACE_HEADER};
 use super::wire::{AttributeValue, Code, MessageAttributes, NewMessage, SqsError, is_text, uuid};
 use crate::ORIGIN;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -31,7 +32,6 @@ use std::sync::Arc;
 const OWN_HEADER: &[u8] = b"sqs";
 /// The attribute that marks a body in base64. No sender can set this attribute.
 pub const BODY_ENCODING: &str = "Polylog.BodyEncoding";
-pub const TRACE_HEADER: &str = "AWSTraceHeader";
 const ATTRIBUTES_MAX: usize = 10;
 /// The limit of an attribute's name and of its type.
 const NAME_BYTES_MAX: usize = 256;
@@ -116,10 +116,11 @@ impl Outgoing {
         if message_attributes.len() > ATTRIBUTES_MAX {
             return Err(invalid(format!("A message has at most {ATTRIBUTES_MAX} attributes.")));
         }
+        let has_unknown = message_system_attributes.keys().any(|name| table::find(OF_SENDS, name).is_none());
         let trace = message_system_attributes.remove(TRACE_HEADER);
         let is_trace = |text: &String| (1..=TRACE_BYTES_MAX).contains(&text.len()) && is_text(text);
         let is_valid = |it: &AttributeValue| it.data_type == "String" && it.string_value.as_ref().is_some_and(is_trace);
-        if !message_system_attributes.is_empty() || !trace.iter().all(is_valid) {
+        if has_unknown || !trace.iter().all(is_valid) {
             return Err(invalid(format!("The only system attribute is {TRACE_HEADER}, a String of at most 4 KiB.")));
         }
         Ok(Outgoing {

@@ -335,6 +335,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
         location: storage.mode().name().into(),
         has_bucket: !settings.bucket_url.is_empty(),
         started_ms: Clock::start().now().wall_ms,
+        is_encrypted_at_rest: storage.encryption.cipher.is_on(),
         queue_arguments: heads::TABLE.iter().find_map(|row| (row.head.queue_arguments)()),
         ..NodeInfo::default()
     };

@@ -6,9 +6,10 @@
 
 use super::{Outcome, Service, invalid, require};
 use crate::sqs::addresses::{check_new_name, name_in_url};
-use crate::sqs::attributes::{self, Attributes, FIFO_QUEUE, MODIFIED, PREFIX, REDRIVE_POLICY};
+use crate::sqs::attributes::{self, Attributes, PREFIX};
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
+use crate::sqs::table::{self, DELAY_S, ENCRYPTS, FIFO_QUEUE, MODIFIED, OF_QUEUES, REDRIVE_POLICY};
 use crate::sqs::wire::{
     Code, CreateQueue, GetQueueAttributes, Output, SetQueueAttributes, TagQueue, Texts, UntagQueue,
 };
@@ -27,7 +28,7 @@ impl Service {
         let now_ms = self.call.now().wall_ms;
         let mut wanted =
             Attributes::new(given.get(FIFO_QUEUE).is_some_and(|it| it.eq_ignore_ascii_case("true")), now_ms);
-        wanted.set(&given)?;
+        wanted.set(&given, &self.call.node)?;
         wanted.tag(&tags)?;
         wanted.stamp(MODIFIED, now_ms);
         check_new_name(&name, wanted.is_fifo())?;
@@ -44,9 +45,11 @@ impl Service {
         };
         if declared.map_err(errors::of)?.existed {
             let existing = Queue::find(&self.call, &name).await.map_err(errors::of)?;
-            let existing = existing.attributes.shown();
-            let wanted = wanted.shown();
-            if let Some(other) = given.keys().find(|name| existing.get(*name) != wanted.get(*name)) {
+            let existing = existing.attributes.shown(&self.call.node);
+            let wanted = wanted.shown(&self.call.node);
+            // All queues of a broker have the same encryption, whatever they show.
+            let differs = |name: &&String| *name != ENCRYPTS && existing.get(*name) != wanted.get(*name);
+            if let Some(other) = given.keys().find(differs) {
                 let why =
                     format!("A queue already exists with the same name and a different value for attribute {other}.");
                 return Err(Code::QueueNameExists.because(why));
@@ -58,18 +61,16 @@ impl Service {
     pub(super) async fn queue_attributes(&self, request: GetQueueAttributes) -> Outcome<Output> {
         let queue = self.queue_at(&request.queue_url, Use::See).await?;
         let stats = &queue.stats;
-        let mut all = queue.attributes.shown();
+        let mut all = queue.attributes.shown(&self.call.node);
         let counts = [
-            ("ApproximateNumberOfMessages", stats.depth.ready),
-            ("ApproximateNumberOfMessagesNotVisible", stats.depth.leased + stats.depth.held),
-            ("ApproximateNumberOfMessagesDelayed", stats.delayed),
+            (table::VISIBLE_COUNT, stats.depth.ready),
+            (table::IN_FLIGHT_COUNT, stats.depth.leased + stats.depth.held),
+            (table::DELAYED_COUNT, stats.delayed),
         ];
         all.extend(counts.map(|(name, count)| (name.to_owned(), count.to_string())));
-        all.insert("QueueArn".to_owned(), self.endpoint.arn(queue.name()));
+        all.insert(table::ARN.to_owned(), self.endpoint.arn(queue.name()));
         let asked = &request.attribute_names;
-        if let Some(unknown) =
-            asked.iter().find(|it| *it != "All" && !all.contains_key(*it) && !Attributes::is_known(it))
-        {
+        if let Some(unknown) = asked.iter().find(|it| *it != "All" && table::find(OF_QUEUES, it).is_none()) {
             return Err(attributes::unknown_name(unknown));
         }
         all.retain(|name, _| asked.iter().any(|asked| asked == "All" || asked == name));
@@ -81,7 +82,7 @@ impl Service {
         let now_ms = self.call.now().wall_ms;
         let edit = |attributes: &mut Attributes| {
             attributes.stamp(MODIFIED, now_ms);
-            attributes.set(&given)
+            attributes.set(&given, &self.call.node)
         };
         self.change(&queue_url, &given, "attributes", edit).await
     }
@@ -119,7 +120,7 @@ impl Service {
             let Queue { stats, mut attributes } = self.queue_at(url, Use::Configure).await?;
             let name = stats.queue.name.clone();
             let seen = stats.queue.settings.clone();
-            let delay_s = attributes.number(&attributes::DELAY_S);
+            let delay_s = attributes.number(&DELAY_S);
             let target = attributes.redrive_policy().map(|policy| policy.target);
             edit(&mut attributes)?;
             // Tools send all attributes again to change one. That must not lend an administrator's rights to a policy
@@ -127,7 +128,7 @@ impl Service {
             if attributes.redrive_policy().map(|policy| policy.target) != target {
                 attributes.set_redrive_author(self.call.ctx.user().map(|user| &**user));
             }
-            if attributes.is_fifo() && stats.delayed > 0 && attributes.number(&attributes::DELAY_S) < delay_s {
+            if attributes.is_fifo() && stats.delayed > 0 && attributes.number(&DELAY_S) < delay_s {
                 let why = "New messages would overtake the delayed messages. Lower DelaySeconds once none is delayed.";
                 return Err(Code::InvalidAttributeValue.because(why));
             }

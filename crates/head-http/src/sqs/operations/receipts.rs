@@ -3,20 +3,24 @@
 //!
 //! Owns: the answer to a receipt whose lease has ended.
 //!
-//! | the receipt | delete, standard | delete, FIFO | change |
-//! |---|---|---|---|
-//! | ended, and still the newest | deletes | fails | fails |
-//! | older than another delivery | succeeds without effect | fails | fails |
-//! | of a deleted message | succeeds | succeeds | fails |
+//! | the receipt | delete, standard | delete, FIFO | change, standard | change, FIFO |
+//! |---|---|---|---|---|
+//! | ended, and still the newest | deletes | fails | hides the message again | fails |
+//! | older than another delivery | succeeds without effect | fails | fails | fails |
+//! | of a deleted message | succeeds | succeeds | fails | fails |
+//!
+//! Source: AWS's answers as LocalStack has recorded them in `tests/aws/services/sqs/test_sqs.snapshot.json`. No record
+//! shows a late change in a FIFO queue, which follows the late deletion here.
 
 use super::{Outcome, Service, completed, invalid, within};
 use crate::receipt;
-use crate::sqs::attributes::VISIBILITY_S;
 use crate::sqs::errors;
 use crate::sqs::queue::{Queue, Use};
+use crate::sqs::table::VISIBILITY_S;
 use crate::sqs::wire::{Code, Deletion, SqsError, VisibilityChange};
 use kernel::api::lease::{QUEUE_GROUP, Receipt, ReceiptError, Resolution, Resolve, Resolved, STAMPS_PER_MS};
 use kernel::{Command, Reply};
+use model::format::Format;
 
 impl Service {
     pub(super) async fn delete(&self, url: &str, deletions: &[Deletion]) -> Outcome<Vec<Outcome<()>>> {
@@ -62,7 +66,10 @@ impl Service {
             let why = "Total VisibilityTimeout for the message is beyond the limit of 43200 seconds.";
             return Err(invalid("VisibilityTimeout", timeout_s, why));
         }
-        Ok((Resolution::Extend { lease_ms: timeout_s * 1000 }, vec![receipt]))
+        let lease_ms = timeout_s * 1000;
+        let may_be_late = !queue.attributes.is_fifo() && self.call.catalog().format().allows(Format::V5);
+        let how = if may_be_late { Resolution::ExtendLate { lease_ms } } else { Resolution::Extend { lease_ms } };
+        Ok((how, vec![receipt]))
     }
 
     /// Acknowledges or extends leases in `kernel/src/shard/leases/resolve.rs`. Each *run* applies one action to its

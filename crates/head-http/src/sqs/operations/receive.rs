@@ -9,10 +9,10 @@
 
 use super::{Outcome, Service, check_token, require, within};
 use crate::receipt;
-use crate::sqs::attributes::{VISIBILITY_S, WAIT_S};
 use crate::sqs::errors;
 use crate::sqs::queue::Use;
-use crate::sqs::record::{self, BODY_ENCODING, Incoming, Own, TRACE_HEADER};
+use crate::sqs::record::{self, BODY_ENCODING, Incoming, Own};
+use crate::sqs::table::{TRACE_HEADER, VISIBILITY_S, WAIT_S};
 use crate::sqs::wire::{BATCH_ENTRIES_MAX, Message, Output, ReceiveMessage, Texts, is_text};
 use bytes::Bytes;
 use kernel::api::lease::{Acquire, Leased, Receipt, Resolution};

@@ -6,11 +6,12 @@
 //! The messages of a batch are one publish, unless their delays differ. A FIFO queue's publish passes the coordinator.
 
 use super::{Outcome, Service, check_token, completed, invalid, within};
-use crate::sqs::attributes::{Attributes, DELAY_S, MESSAGE_BYTES};
+use crate::sqs::attributes::Attributes;
 use crate::sqs::coordinator::{self, Accepted, Answer, NotStored, Request};
 use crate::sqs::errors;
 use crate::sqs::queue::{self, Queue, Use};
 use crate::sqs::record::{self, Envelope, Outgoing};
+use crate::sqs::table::{DELAY_S, MESSAGE_BYTES};
 use crate::sqs::wire::{Code, Digests, NewMessage, Sent, SqsError};
 use contract::users::ANONYMOUS;
 use kernel::api::queue::{QueueError, Routed};

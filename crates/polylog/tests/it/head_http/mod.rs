@@ -5,6 +5,7 @@ mod access;
 mod events;
 mod full_queues;
 mod messages;
+mod sqs;
 
 use crate::node::rights::administer;
 use crate::support::process::{Node, TestDir};
