@@ -23,6 +23,8 @@ use std::fmt;
 pub const DEPTH_MAX: usize = 100;
 /// A larger batch is refused.
 pub const BATCH_EVENTS_MAX: usize = 1_000;
+/// The headers of W3C Trace Context. They travel beside an event's attributes, and describe no data.
+pub const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
 /// The content type that the format implies for the member `data`.
 const JSON: &str = "application/json";

@@ -6,6 +6,7 @@
 //! parameter key                       key
 //! parameter subject                   header `subject`, if it differs from the key
 //! Content-Type, Content-Encoding      headers `content-type`, `content-encoding`
+//! traceparent, tracestate             headers of the same names
 //! Polylog-Header-NAME                 header NAME, in lowercase
 //! nothing yet                         header `http`, always first and empty
 //! ```

@@ -10,6 +10,7 @@ use crate::errors::{Kind, Refusal};
 use crate::record::{self, Message};
 use crate::{Call, ORIGIN, Request, Response, sqs};
 use bytes::Bytes;
+use contract::cloud_event::TRACE_HEADERS;
 use contract::memory::REQUEST_WORK_BYTES;
 use contract::tasks::Task;
 use contract::tasks::TopicView;
@@ -27,6 +28,9 @@ const DELAY_S_MAX: u64 = 366 * 24 * 3600;
 const HEADER_PREFIX: &str = "polylog-header-";
 /// Each event of a batch gets a copy of the request's key and headers. All copies together have at most this size.
 const SHARED_BYTES_MAX: usize = 512 * 1024;
+/// A trace header up to this size does not count as shared: a proxy may add it, and must not make a batch fail.
+/// Source: W3C Trace Context, section 3.3.1.5.
+const TRACE_BYTES_FREE: usize = 512;
 /// The memory of one header in a message and among its routing inputs, without the name and the value.
 const HEADER_BYTES: usize = 128;
 /// Every vhost has these exchanges, but the kernel learns of them only when a client needs a binding.
@@ -138,9 +142,19 @@ fn messages(request: Request, query: &Query) -> Result<Vec<Message>, Refusal> {
         let name = name.strip_prefix(HEADER_PREFIX).or(is_named(name).then_some(name.as_str()))?;
         Some((owned(name), owned(value)))
     };
-    let shared: Vec<(Bytes, Bytes)> = request.headers.iter().filter_map(kept).collect();
+    let mut shared: Vec<(Bytes, Bytes)> = request.headers.iter().filter_map(kept).collect();
+    for name in TRACE_HEADERS {
+        // A list may come in several lines. `Polylog-Header-NAME` beats the context of the request itself.
+        let value = request.header_values(name).collect::<Vec<_>>().join(",");
+        if !value.is_empty() && !shared.iter().any(|(known, _)| known == name) {
+            shared.push((name.into(), value.into()));
+        }
+    }
     let Some(events) = events else { return Ok(vec![Message { key, subject, headers: shared, body: request.body }]) };
-    let header_bytes: usize = shared.iter().map(|(name, value)| HEADER_BYTES + name.len() + value.len()).sum();
+    let is_free =
+        |name: &Bytes, value: &Bytes| value.len() <= TRACE_BYTES_FREE && TRACE_HEADERS.iter().any(|it| name == it);
+    let counted = shared.iter().filter(|(name, value)| !is_free(name, value));
+    let header_bytes: usize = counted.map(|(name, value)| HEADER_BYTES + name.len() + value.len()).sum();
     if events.len() * (header_bytes + key.as_ref().map_or(0, Bytes::len)) > SHARED_BYTES_MAX {
         return Err(Kind::BodyTooLarge.because("the key and the headers are too large for a batch of so many events"));
     }
