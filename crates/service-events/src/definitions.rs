@@ -6,10 +6,12 @@
 //!
 //! Notes hold these types as JSON (`coordinator/store.rs`), so a field keeps its name, and a new field has a default.
 
+use crate::group::MessageGroup;
 use crate::transform::{Transform, TransformError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use core::net::IpAddr;
 use kernel::Ctx;
+use kernel::api::extension;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{DeadLetter, QueueSettings};
 use kernel::auth::{Access, Action, Principal, Resource};
@@ -18,6 +20,7 @@ use model::shares::SharedLimit;
 use model::{ConnectionId, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 
 /// The coordinator's number within a shard. Part of the on-disk format.
@@ -80,6 +83,11 @@ pub enum Destination {
         key: Option<String>,
     },
     Webhook(String),
+    /// A queue whose copies get their message group as their key. Needs format 5.
+    GroupedQueue {
+        name: String,
+        group: MessageGroup,
+    },
 }
 
 /// The source of a [`Transform`].
@@ -92,7 +100,7 @@ pub enum TransformText {
 }
 
 /// Posts the records of its queue to a URL. The secrets are apart, in [`Secrets`].
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
     pub name: String,
     pub url: String,
@@ -111,6 +119,12 @@ pub struct Webhook {
     pub age_ms_max: u64,
     /// The queue refuses records beyond this size.
     pub queue_bytes_max: u64,
+    /// A record whose request fails for this many times becomes a dead letter. Needs format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempts_max: Option<u32>,
+    /// The lowercase names of the record's headers that a request gets too. Needs format 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forwarded_headers: Vec<String>,
 }
 
 /// The content mode of CloudEvents' HTTP binding.
@@ -232,15 +246,17 @@ impl Destination {
     /// The queue that receives the events, if the destination is a queue or a webhook.
     pub fn queue(&self) -> Option<String> {
         match self {
-            Destination::Queue(name) => Some(name.clone()),
+            Destination::Queue(name) | Destination::GroupedQueue { name, .. } => Some(name.clone()),
             Destination::Webhook(name) => Some(Kind::Webhook.queue(name)),
             Destination::Topic(_) | Destination::Exchange { .. } => None,
         }
     }
 
     pub fn name(&self) -> &str {
-        let (Self::Topic(name) | Self::Queue(name) | Self::Exchange { name, .. } | Self::Webhook(name)) = self;
-        name
+        match self {
+            Self::Topic(name) | Self::Queue(name) | Self::Webhook(name) => name,
+            Self::Exchange { name, .. } | Self::GroupedQueue { name, .. } => name,
+        }
     }
 
     /// The topic of a queue's name also gets the queue's records, and only a topic's right heeds limits on keys.
@@ -262,7 +278,7 @@ impl fmt::Display for Destination {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let noun = match self {
             Destination::Topic(_) => "topic",
-            Destination::Queue(_) => "queue",
+            Destination::Queue(_) | Destination::GroupedQueue { .. } => "queue",
             Destination::Exchange { .. } => "exchange",
             Destination::Webhook(_) => "webhook",
         };
@@ -296,7 +312,14 @@ impl Webhook {
             timeout_ms: 15_000,
             age_ms_max: 24 * 60 * 60 * 1_000,
             queue_bytes_max: 1 << 30,
+            attempts_max: None,
+            forwarded_headers: Vec::new(),
         }
+    }
+
+    /// True if the webhook uses a setting that a node of format 4 does not know.
+    pub fn needs_format_5(&self) -> bool {
+        self.attempts_max.is_some() || !self.forwarded_headers.is_empty()
     }
 
     /// The settings of `webhook.NAME`.
@@ -332,6 +355,7 @@ impl Webhook {
             ("the number of requests in flight", self.in_flight_max.into(), IN_FLIGHT_MAX.into()),
             ("the timeout in milliseconds", self.timeout_ms, TIMEOUT_MS_MAX),
             ("the rate", self.rate_max.unwrap_or(1).into(), 1_000_000),
+            ("the greatest number of attempts", self.attempts_max.unwrap_or(1).into(), 1_000_000),
             ("the greatest age in milliseconds", self.age_ms_max, 365 * 24 * 60 * 60 * 1_000),
             ("the queue's size in bytes", self.queue_bytes_max, 1 << 40),
         ];
@@ -339,6 +363,40 @@ impl Webhook {
             Some((setting, _, max)) => Err(format!("{setting} must be 1 to {max}")),
             None => Ok(()),
         }
+    }
+}
+
+/// The fields of format 5 are an [`extension`] before `reply_topic`, so a webhook without them keeps its former bytes.
+impl BorshSerialize for Webhook {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        BorshSerialize::serialize(&(&self.name, &self.url, self.mode, self.is_ordered), writer)?;
+        extension::write(self.needs_format_5().then_some((self.attempts_max, &self.forwarded_headers)), writer)?;
+        let limits = (self.rate_max, self.in_flight_max, self.timeout_ms, self.age_ms_max, self.queue_bytes_max);
+        BorshSerialize::serialize(&(&self.reply_topic, limits), writer)
+    }
+}
+
+impl BorshDeserialize for Webhook {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Webhook> {
+        let (name, url, mode, is_ordered) = BorshDeserialize::deserialize_reader(reader)?;
+        let (added, reply_topic) = extension::read::<(Option<u32>, Vec<String>), String>(reader)?;
+        let (attempts_max, forwarded_headers) = added.unwrap_or_default();
+        let (rate_max, in_flight_max, timeout_ms, age_ms_max, queue_bytes_max) =
+            BorshDeserialize::deserialize_reader(reader)?;
+        Ok(Webhook {
+            name,
+            url,
+            mode,
+            is_ordered,
+            reply_topic,
+            rate_max,
+            in_flight_max,
+            timeout_ms,
+            age_ms_max,
+            queue_bytes_max,
+            attempts_max,
+            forwarded_headers,
+        })
     }
 }
 

@@ -5,14 +5,16 @@
 //! Invariants:
 //! - Every record yields an event, and always the same event.
 //! - The data is parsed at most once, and only for a pattern that names `data`.
+//! - Patterns and transforms read compressed data inflated. A copy without a transform keeps the compressed bytes.
 
+use crate::encoding::{self, DECODED_BYTES_MAX};
 use crate::fields::{Field, Unreadable};
 use crate::pattern::Undecided;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use contract::cloud_event::{self as format, is_json};
 use model::batch::Record;
-use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE, PARTITION_KEY, Spelling, content_type_of};
+use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE, Mode, PARTITION_KEY, Spelling, content_type_of};
 use model::fanout;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
@@ -22,6 +24,8 @@ use std::cell::OnceCell;
 pub const HOPS: &str = "hops";
 /// The extension that bounds the copies of an event: see [`model::fanout`].
 pub const FANOUT: &str = "fanout";
+/// The extension that names the content encoding of `data_base64` in structured mode.
+pub const ENCODING: &str = "contentencoding";
 /// The first header of a webhook's stored reply.
 pub const REPLY: &str = "reply";
 /// The `type` of a record that is no CloudEvent.
@@ -48,6 +52,10 @@ pub struct Event<'a> {
     event: CloudEvent<'a>,
     record: Record<'a>,
     is_cloud_event: bool,
+    /// The content encoding of the data.
+    encoding: Option<String>,
+    decoded: OnceCell<Result<Vec<u8>, Undecided>>,
+    is_unpacked: bool,
     attribute_fields: OnceCell<Field<'a>>,
     header_fields: OnceCell<Field<'a>>,
     data_field: OnceCell<Result<Option<Field<'a>>, Undecided>>,
@@ -60,7 +68,20 @@ impl<'a> Event<'a> {
         let undeclared =
             || record.value.filter(|body| content_type_of(record).is_none() && format::is_structured(body));
         let event = format::of_record(record).or_else(|| format::read(undeclared()?).ok());
+        let encoding = encoding::of(record);
+        let decoded = OnceCell::new();
+        let is_packed = event.is_none() && encoding.is_some() && Mode::of_record(record) == Mode::Structured;
+        let packed = encoding.as_deref().zip(record.value).filter(|_| is_packed);
+        let unpacked = packed.and_then(|(encoding, body)| {
+            let json = decoded.get_or_init(|| encoding::decode(encoding, body)).as_ref().ok()?;
+            format::read(json).ok().map(owned)
+        });
+        let is_unpacked = unpacked.is_some();
+        let event = event.or(unpacked);
         Event {
+            encoding: encoding.filter(|_| !is_unpacked),
+            decoded,
+            is_unpacked,
             is_cloud_event: event.is_some(),
             event: event.unwrap_or_else(|| plain(record, at)),
             record: *record,
@@ -98,6 +119,48 @@ impl<'a> Event<'a> {
         &self.event.data
     }
 
+    /// The value for HTTP's `Content-Encoding`, if [`Event::data`] is encoded.
+    pub fn encoding(&self) -> Option<&str> {
+        self.encoding.as_deref()
+    }
+
+    /// True if the record's `content-encoding` covered the whole event, and so does not describe [`Event::data`].
+    pub fn is_unpacked(&self) -> bool {
+        self.is_unpacked
+    }
+
+    /// The data without its content encoding.
+    ///
+    /// # Errors
+    /// The broker cannot undo the encoding.
+    pub fn decoded_data(&self) -> Result<&[u8], Undecided> {
+        let Some(encoding) = &self.encoding else { return Ok(self.data()) };
+        self.decoded.get_or_init(|| encoding::decode(encoding, self.data())).as_deref().map_err(|why| *why)
+    }
+
+    /// The bytes that decompression has produced so far, at most.
+    pub(crate) fn inflated_bytes(&self) -> usize {
+        self.decoded.get().map_or(0, |decoded| decoded.as_ref().map_or(DECODED_BYTES_MAX, Vec::len))
+    }
+
+    /// The event for structured mode, which has no header for an encoding. Data that the broker cannot decode stays as
+    /// it is, and the extension [`ENCODING`] names its encoding.
+    pub fn structured(&self) -> Cow<'_, CloudEvent<'_>> {
+        let Some(encoding) = self.encoding() else { return Cow::Borrowed(&self.event) };
+        let decoded = self.decoded_data();
+        let mut event = CloudEvent::new(self.event.attributes().to_vec(), decoded.unwrap_or(self.data()));
+        if decoded.is_err() {
+            event.set(Attribute::text(ENCODING, encoding));
+        }
+        Cow::Owned(event)
+    }
+
+    /// The last of the record's headers with this name in any case.
+    pub fn header(&self, name: &str) -> Option<&'a [u8]> {
+        let headers = self.record.headers().take(HEADERS_MAX);
+        headers.filter(|(known, _)| known.eq_ignore_ascii_case(name.as_bytes())).last()?.1
+    }
+
     /// The value of [`HOPS`], or 0. A SQL job counts in headers, even if its row is an event in structured mode.
     pub fn hops(&self) -> u32 {
         self.attribute(HOPS).and_then(|text| text.parse().ok()).unwrap_or(0).max(fanout::hops_of(&self.record))
@@ -118,9 +181,9 @@ impl<'a> Event<'a> {
     /// The event in structured mode, as transforms read it. An object or array counts as JSON under any content type.
     pub fn json(&self) -> &str {
         self.json.get_or_init(|| {
-            let mut event = Cow::Borrowed(&self.event);
+            let mut event = self.structured();
             let mut json = Vec::new();
-            if !is_json(event.content_type()) && self.may_be_json() && is_valid_json(self.data()) {
+            if !is_json(event.content_type()) && self.may_be_json(&event.data) && is_valid_json(&event.data) {
                 event.to_mut().set(Attribute::text(DATA_CONTENT_TYPE, JSON));
             }
             format::write(&event, &mut json);
@@ -142,16 +205,25 @@ impl<'a> Event<'a> {
     }
 
     /// `curl` and many clients declare a wrong type for JSON by default.
-    fn may_be_json(&self) -> bool {
-        is_json(self.event.content_type()) || matches!(self.data().trim_ascii_start().first(), Some(b'{' | b'['))
+    fn may_be_json(&self, data: &[u8]) -> bool {
+        is_json(self.event.content_type()) || matches!(data.trim_ascii_start().first(), Some(b'{' | b'['))
     }
 
     fn parse_data(&self) -> Result<Option<Field<'a>>, Undecided> {
-        match &self.event.data {
-            Cow::Borrowed(data) => data_field(data, self.may_be_json()),
-            Cow::Owned(data) => Ok(data_field(data, self.may_be_json())?.map(Field::into_owned)),
+        if let (Cow::Borrowed(data), None) = (&self.event.data, &self.encoding) {
+            return data_field(data, self.may_be_json(data));
         }
+        let data = self.decoded_data()?;
+        Ok(data_field(data, self.may_be_json(data))?.map(Field::into_owned))
     }
+}
+
+fn owned(event: CloudEvent<'_>) -> CloudEvent<'static> {
+    let attribute = |one: &Attribute<'_>| Attribute {
+        is_literal: one.is_literal,
+        ..Attribute::text(one.name.to_string(), one.value.to_string())
+    };
+    CloudEvent::new(event.attributes().iter().map(attribute).collect(), event.data.to_vec())
 }
 
 /// JSON, else text, else nothing.

@@ -10,8 +10,10 @@
 mod coordinator;
 mod debts;
 pub mod definitions;
+mod encoding;
 pub mod event;
 mod fields;
+pub mod group;
 pub mod pattern;
 pub mod requests;
 mod round;

@@ -18,6 +18,9 @@ const MODE: Field =
 const ORDERED: Field = Field::new("ordered", ("In order by key", "按键保序"), Control::Choice(&["false", "true"]));
 const RATE: Field =
     Field::text("rate", ("Requests in a second; 0 sets no limit", "每秒请求数，0 表示不限")).example("0");
+const ATTEMPTS: Field =
+    Field::text("attempts", ("Attempts for an event; 0 sets no limit", "每个事件的尝试次数，0 表示不限")).example("0");
+const FORWARD: Field = Field::text("forward", ("Forwarded headers", "转发的消息头")).example("tenant,x-request-id");
 const REPLY: Field = Field::text("reply", ("Topic for replies", "回复事件的主题"));
 const SAVE: Action = Action { operation: "save_webhook", body: definition, command, ..WEBHOOK };
 
@@ -37,6 +40,8 @@ pub static ACTIONS: &[Action] = &[
             MODE,
             ORDERED,
             RATE,
+            ATTEMPTS,
+            FORWARD,
             REPLY,
         ],
         new_by: Some("webhook"),
@@ -55,6 +60,8 @@ pub static ACTIONS: &[Action] = &[
             MODE,
             ORDERED,
             RATE,
+            ATTEMPTS,
+            FORWARD,
             REPLY,
         ],
         ..SAVE
@@ -146,6 +153,8 @@ fn definition(input: &Input) -> Result<Value, Fault> {
         "mode": input.optional("mode"),
         "ordered": input.get("ordered") == "true",
         "rate_max": input.number("rate")?.unwrap_or(0),
+        "attempts_max": input.number("attempts")?.unwrap_or(0),
+        "forwarded_headers": Vec::from_iter(input.get("forward").split([',', ' ']).filter(|name| !name.is_empty())),
         "reply_topic": input.get("reply"),
     }))
 }
@@ -155,6 +164,6 @@ fn command(input: &Input) -> Option<String> {
     let header = if input.optional("authorization").is_some() { "--header Authorization" } else { "" };
     input.line(&format!(
         "webhook create {{name}} --url={{url}} {header} --mode={{mode}} --ordered={ordered} --rate={{rate}} \
-         --reply-topic={{reply}} --namespace={{ns}}"
+         --max-attempts={{attempts}} --forward-headers={{forward}} --reply-topic={{reply}} --namespace={{ns}}"
     ))
 }

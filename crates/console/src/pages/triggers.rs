@@ -109,6 +109,7 @@ fn flow(view: &View, it: &Trigger) -> Markup {
         let note = html! {
             (view.t(kind))
             @if let Some(key) = &target.key { " · " (text::code(key)) }
+            @if let Some(group) = target.group.as_ref().or(target.group_path.as_ref()) { " · " (text::code(group)) }
             @if target.transform.is_some() { " · " (view.t(("transformed", "经过转换"))) }
         };
         parts::node(picture, link(view, target), note)

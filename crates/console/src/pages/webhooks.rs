@@ -84,7 +84,17 @@ fn change(view: &View, it: &Webhook) -> Markup {
     let rate = it.rate_max.unwrap_or(0).to_string();
     let mode = mode(it);
     let reply_topic = it.reply_topic.as_deref().unwrap_or_default();
-    let fields = [("name", &*it.name), ("mode", mode), ("ordered", &ordered), ("rate", &rate), ("reply", reply_topic)];
+    let attempts = it.attempts_max.unwrap_or(0).to_string();
+    let forward = it.forwarded_headers.join(",");
+    let fields = [
+        ("name", &*it.name),
+        ("mode", mode),
+        ("ordered", &ordered),
+        ("rate", &rate),
+        ("attempts", &attempts),
+        ("forward", &forward),
+        ("reply", reply_topic),
+    ];
     button(view, "change-webhook", &fields)
 }
 
@@ -154,10 +164,12 @@ fn settings(view: &View, it: &Webhook) -> Markup {
         (ADDRESS, html! { code { (text::long(&it.url)) } }),
         (("Content mode", "内容模式"), parts::badge(mode(it))),
         (("Further headers", "附加请求头"), text::names(&it.headers)),
+        (("Forwarded headers", "转发的消息头"), text::names(&it.forwarded_headers)),
         (("In order by key", "按键保序"), parts::yes_no(view, it.ordered)),
         (("Requests in a second", "每秒请求数"), it.rate_max.map_or_else(unlimited, text::count)),
         (("Requests in flight", "并发请求数"), text::count(it.in_flight_max)),
         (("Timeout", "超时"), html! { (text::grouped(it.timeout_ms)) span.unit { " ms" } }),
+        (("Attempts for an event", "每个事件的尝试次数"), it.attempts_max.map_or_else(unlimited, text::count)),
         (("Gives up after", "最长重试时间"), html! { (text::duration(view, it.age_ms_max)) }),
         (
             ("Size of the backlog", "堆积大小"),

@@ -5,7 +5,7 @@
 //! ```text
 //! [2 | the new field] | the former encoding
 //! ```
-//! Such a value is like an appended variant, so nobody sends the value before format 4.
+//! Such a value is like an appended variant, so nobody sends the value before the format that brought the field.
 //! Source: `docs/internals/forwarding.md`, "Changing the encoding".
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -13,14 +13,13 @@ use std::io::{self, Read};
 
 const EXTENDED: u8 = 2;
 
-pub(crate) fn write(extension: Option<impl BorshSerialize>, writer: &mut impl io::Write) -> io::Result<()> {
+/// Writes the new field, if the value uses it. The former encoding must follow.
+pub fn write(extension: Option<impl BorshSerialize>, writer: &mut impl io::Write) -> io::Result<()> {
     extension.map_or(Ok(()), |extension| (EXTENDED, extension).serialize(writer))
 }
 
 /// Returns the new field, and the `Option` with which the former encoding begins.
-pub(crate) fn read<E: BorshDeserialize, T: BorshDeserialize>(
-    reader: &mut impl Read,
-) -> io::Result<(Option<E>, Option<T>)> {
+pub fn read<E: BorshDeserialize, T: BorshDeserialize>(reader: &mut impl Read) -> io::Result<(Option<E>, Option<T>)> {
     match u8::deserialize_reader(reader)? {
         EXTENDED => Ok((Some(E::deserialize_reader(reader)?), Option::deserialize_reader(reader)?)),
         tag => Ok((None, Option::deserialize_reader(&mut [tag].as_slice().chain(reader))?)),

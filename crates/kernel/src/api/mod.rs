@@ -14,7 +14,7 @@ pub mod coordinator;
 pub mod demand;
 pub mod effect;
 pub mod error;
-pub(crate) mod extension;
+pub mod extension;
 pub mod find;
 pub(crate) mod kv_pair;
 pub mod lease;

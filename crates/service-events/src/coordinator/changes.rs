@@ -12,6 +12,7 @@ use super::store::{Body, Definition, Entry, Id, Run, cursors_key, pair_bytes};
 use super::{Call, Decided, Events, cut};
 use crate::definitions::{Cause, Destination, Kind, Owner, PARTITIONS_MAX, PER_NAMESPACE_MAX, Pause, Secrets};
 use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_name};
+use crate::group::Grouping;
 use crate::pattern::Pattern;
 use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
 use crate::requests::{SetOwner, SetPause};
@@ -83,6 +84,7 @@ fn check_trigger(trigger: &Trigger) -> Result<(), String> {
         if matches!(&target.to, Destination::Exchange { key: Some(key), .. } if key.len() > KEY_BYTES_MAX) {
             return Err(format!("a routing key has at most {KEY_BYTES_MAX} bytes"));
         }
+        Grouping::of(&trigger.name, &target.to)?;
         if let Some(Err(error)) = target.transform.as_ref().map(|text| text.compile()) {
             return Err(format!("the transform for {} is invalid: {error}", target.to));
         }
@@ -112,7 +114,7 @@ impl Events {
                         return Err(EventsError::Invalid(not_found(&webhook).to_string()));
                     }
                 }
-                Destination::Queue(_) | Destination::Exchange { .. } => {}
+                Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Exchange { .. } => {}
             }
         }
         self.check_circles(id.namespace, &trigger)?;

@@ -51,7 +51,9 @@ fn route_of(trigger: &Trigger, routed: RoutedBatch) -> Option<Route> {
     let Some(target) = target else { return Some(to_queue(Kind::Trigger.dead_queue(&trigger.name), batch)) };
     let to = &trigger.targets.get(usize::from(target))?.to;
     Some(match to {
-        Destination::Queue(_) | Destination::Webhook(_) => to_queue(to.queue()?, batch),
+        Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Webhook(_) => {
+            to_queue(to.queue()?, batch)
+        }
         Destination::Topic(name) => Route { partition, ..Route::plain(name.as_str().into(), vec![key], batch, ORIGIN) },
         Destination::Exchange { name, .. } => {
             let attributes = Attributes::of_first(&batch).map(Box::new);

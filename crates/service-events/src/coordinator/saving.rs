@@ -69,7 +69,7 @@ impl Saving {
     /// The targets that the catalog does not show.
     fn hidden_targets(&self) -> impl Iterator<Item = &Destination> {
         let targets = self.definition.trigger().into_iter().flat_map(|(trigger, _)| &trigger.targets);
-        targets.map(|target| &target.to).filter(|to| matches!(to, Destination::Queue(_) | Destination::Exchange { .. }))
+        targets.map(|target| &target.to).filter(|to| !matches!(to, Destination::Topic(_) | Destination::Webhook(_)))
     }
 
     fn lookups(&self) -> Vec<Command> {

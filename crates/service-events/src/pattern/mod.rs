@@ -21,6 +21,7 @@ mod tests;
 pub use index::{Index, Matching};
 pub use parse::{PATTERN_BYTES_MAX, PatternError};
 
+use crate::encoding::DECODED_BYTES_MAX;
 use crate::event::Event;
 use crate::fields::{Field, NESTING_MAX, VALUES_MAX};
 use comparison::Comparison;
@@ -50,6 +51,8 @@ pub enum Undecided {
     BadValue,
     TooComplex,
     TooCostly,
+    /// The data has a content encoding that the broker cannot undo.
+    Encoded,
 }
 
 /// The object in which a node's members are looked up.
@@ -87,7 +90,8 @@ impl Undecided {
         let next = |why: &Undecided| match why {
             Undecided::BadValue => Some(Undecided::TooComplex),
             Undecided::TooComplex => Some(Undecided::TooCostly),
-            Undecided::TooCostly => None,
+            Undecided::TooCostly => Some(Undecided::Encoded),
+            Undecided::Encoded => None,
         };
         std::iter::successors(Some(Undecided::BadValue), next).any(|why| why.to_string().as_bytes() == text)
     }
@@ -159,7 +163,7 @@ fn any<T>(
     for item in items {
         match test(item) {
             Ok(false) => {}
-            unreadable @ Err(Undecided::BadValue | Undecided::TooComplex) => outcome = unreadable,
+            unreadable @ Err(Undecided::BadValue | Undecided::TooComplex | Undecided::Encoded) => outcome = unreadable,
             last @ (Ok(true) | Err(Undecided::TooCostly)) => return last,
         }
     }
@@ -189,6 +193,11 @@ impl fmt::Display for Undecided {
                 write!(f, "the event's data has more than {VALUES_MAX} values, or more than {NESTING_MAX} levels")
             }
             Undecided::TooCostly => write!(f, "the pattern needs more than {STEPS_MAX} steps for this event"),
+            Undecided::Encoded => write!(
+                f,
+                "the event's data has a content encoding, and is no valid gzip, zstd or lz4 of at most \
+                 {DECODED_BYTES_MAX} bytes"
+            ),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! Turns an event into the records that targets and dead letters get.
 //!
 //! ```text
-//! key, value    those of the event, or the value of a transform
+//! key, value    those of the event, or a message group and the value of a transform
 //! headers       trigger | [subject] | [trigger-error, trigger-target, trigger-target-index] | attributes | the others
 //! ```
 //! Owns: that layout, and the compiled form of a trigger. Must not know: cursors or rounds.
@@ -13,7 +13,9 @@
 //! A dead letter holds the event before its transform, so a user can mend the transform and then redrive the letter.
 
 use crate::definitions::{Destination, HOPS_MAX, ORIGIN, Owner};
+use crate::encoding::CONTENT_ENCODING;
 use crate::event::Event;
+use crate::group::Grouping;
 use crate::pattern::{Pattern, Undecided};
 use crate::requests::{ActiveTrigger, Position, WORDS_BYTES_MAX};
 use crate::transform::{Output, Transform};
@@ -42,7 +44,8 @@ const NO_MATCH: &str = "the event does not match the pattern";
 /// Overrides a record's key as its routing key.
 const SUBJECT: &[u8] = b"subject";
 /// These headers describe data that a transform replaces.
-const OF_DATA: [&[u8]; 4] = [CONTENT_TYPE.as_bytes(), b"content-encoding", b"ce_datacontenttype", b"ce_dataschema"];
+const OF_DATA: [&[u8]; 4] =
+    [CONTENT_TYPE.as_bytes(), CONTENT_ENCODING.as_bytes(), b"ce_datacontenttype", b"ce_dataschema"];
 /// The memory of a copy beside its content, and a bound on its own headers and framing.
 const COPY_BYTES: usize = 256;
 /// A transform can read much JSON for a tiny output, so the bytes that it reads count towards the round's size too,
@@ -57,6 +60,8 @@ pub(super) struct Rule {
     pub owner: Owner,
     pub pattern: Arc<Pattern>,
     pub targets: Vec<(Destination, Option<Transform>)>,
+    /// One for each target.
+    groupings: Vec<Grouping>,
     /// The committed cursor of each partition, at the time when the router got this definition.
     pub start_cursors: Vec<Position>,
     /// The account for uncommitted copies, which all triggers of the owner in this router share.
@@ -84,7 +89,9 @@ pub(super) struct EventCopy {
     fanout: u32,
     original: Arc<Content>,
     transformed: Option<Content>,
-    /// The bytes of JSON that the transform has read.
+    /// Replaces the key, except in a dead letter.
+    group: Option<String>,
+    /// The bytes of JSON that the transform and the path to the group have read.
     read_bytes: usize,
     /// Set if the copy goes to the dead letters.
     pub failure: Option<Failure>,
@@ -126,9 +133,20 @@ impl Rule {
         }
         let pattern = Arc::new(Pattern::parse(&active.trigger.pattern).ok()?);
         let name = active.trigger.name.clone();
+        let groupings = targets.iter().map(|(to, _)| Grouping::of(&name, to).ok()).collect::<Option<_>>()?;
         let owner = active.owner.clone();
         let start_cursors = active.cursors.clone();
-        Some(Rule { name, revision: active.revision, namespace, owner, pattern, targets, start_cursors, memory })
+        Some(Rule {
+            name,
+            revision: active.revision,
+            namespace,
+            owner,
+            pattern,
+            targets,
+            groupings,
+            start_cursors,
+            memory,
+        })
     }
 
     /// The target of a redriven letter: the same destination, or else the target that has taken its place.
@@ -202,8 +220,17 @@ impl<'a> Original<'a> {
         let original = self.content.get_or_init(|| Arc::new(self.content_with(None))).clone();
         let made_ms = self.now_ms;
         let fanout = fanout::times(self.fanout, self.copy_count);
-        let mut copy =
-            EventCopy { source, target, made_ms, fanout, original, transformed: None, read_bytes: 0, failure };
+        let mut copy = EventCopy {
+            source,
+            target,
+            made_ms,
+            fanout,
+            original,
+            transformed: None,
+            group: None,
+            read_bytes: 0,
+            failure,
+        };
         let transform = target.and_then(|index| rule.targets.get(usize::from(index))?.1.as_ref());
         // A publisher can set `hops`, which therefore must not hide that the match was undecided.
         if self.hops >= HOPS_MAX && copy.failure.is_none() {
@@ -218,6 +245,13 @@ impl<'a> Original<'a> {
             match output {
                 Ok(output) => copy.transformed = Some(self.content_with(Some(output))),
                 Err(error) => copy.failure = Some(Failure::rejected(format_args!("the transform failed: {error}"))),
+            }
+        }
+        if let (Some(grouping), None) = (target.and_then(|index| rule.groupings.get(usize::from(index))), &copy.failure)
+        {
+            match grouping.group(&self.event, self.record.key.is_some(), &mut copy.read_bytes) {
+                Ok(group) => copy.group = group,
+                Err(why) => copy.failure = Some(Failure::rejected(why)),
             }
         }
         if copy.original.bytes() > BATCH_BYTES_MAX {
@@ -239,7 +273,10 @@ impl<'a> Original<'a> {
             batch::write_header(&mut headers, name, value);
             header_count += 1;
         };
-        let stays = |name: &[u8]| output.is_none() || !OF_DATA.contains(&name);
+        let stays = |name: &[u8]| match output {
+            Some(_) => !OF_DATA.iter().any(|known| known.eq_ignore_ascii_case(name)),
+            None => !(event.is_unpacked() && name.eq_ignore_ascii_case(CONTENT_ENCODING.as_bytes())),
+        };
         if let Some(output) = &output {
             put(CONTENT_TYPE.as_bytes(), Some(output.content_type.as_bytes()));
         }
@@ -272,7 +309,10 @@ impl Content {
 impl EventCopy {
     /// The memory of the copy, as if no other copy shared its content.
     pub fn held_bytes(&self) -> usize {
-        COPY_BYTES + self.original.bytes() + self.transformed.as_ref().map_or(0, Content::bytes)
+        COPY_BYTES
+            + self.original.bytes()
+            + self.transformed.as_ref().map_or(0, Content::bytes)
+            + self.group().map_or(0, <[u8]>::len)
     }
 
     /// The copy's part of a round: its memory, and the work of its transform.
@@ -287,7 +327,11 @@ impl EventCopy {
 
     /// About the size of the record.
     pub fn record_bytes(&self) -> usize {
-        COPY_BYTES + self.content().bytes()
+        COPY_BYTES + self.content().bytes() + self.group().map_or(0, <[u8]>::len)
+    }
+
+    fn group(&self) -> Option<&[u8]> {
+        self.group.as_deref().filter(|_| self.failure.is_none()).map(str::as_bytes)
     }
 
     /// For an event that exceeds a frame of the WAL: makes the copy an empty dead letter with the offset and the size.
@@ -311,7 +355,9 @@ impl EventCopy {
             count += 1;
         };
         put(TRIGGER, rule.name.as_bytes());
-        if routing_key != content.key.as_deref().unwrap_or_default() {
+        let key = self.group().or(content.key.as_deref());
+        // A group would need an empty subject to keep an empty routing key, but a queue routes by neither.
+        if routing_key != key.unwrap_or_default() && !(routing_key.is_empty() && self.group().is_some()) {
             put(SUBJECT, routing_key);
         }
         if let Some(failure) = &self.failure {
@@ -326,6 +372,6 @@ impl EventCopy {
             count += 1;
         }
         headers.extend_from_slice(&content.headers);
-        records.push(self.made_ms as i64, content.key.as_deref(), content.value.as_deref(), (count, headers));
+        records.push(self.made_ms as i64, key, content.value.as_deref(), (count, headers));
     }
 }

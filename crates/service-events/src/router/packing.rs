@@ -72,7 +72,7 @@ impl Shape {
                 None => Shape { partition_count: 1, ..plain },
             },
             Destination::Exchange { key, .. } => Shape { fixed_key: key.clone().map(Bytes::from), ..plain },
-            Destination::Queue(_) | Destination::Webhook(_) => plain,
+            Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Webhook(_) => plain,
         }
     }
 
@@ -103,7 +103,9 @@ pub(super) fn pack(rule: &Rule, copies: &mut [EventCopy], place: RoundContext<'_
                     Destination::Topic(_) => (routing_key.clone(), shape.batch_bytes_max.min(BATCH_BYTES)),
                     // An exchange may route by headers, which differ from event to event.
                     Destination::Exchange { .. } => (routing_key.clone(), 0),
-                    Destination::Queue(_) | Destination::Webhook(_) => (Bytes::new(), BATCH_BYTES),
+                    Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Webhook(_) => {
+                        (Bytes::new(), BATCH_BYTES)
+                    }
                 };
                 (usize::from(index), Way::Target { index, key, partition: shape.partition(copy, place) }, bytes_max)
             }

@@ -256,7 +256,7 @@ impl Slice<'_> {
         let event = Event::read(&record, event::Position { topic, partition, offset, timestamp_ms });
         let Matched { lanes: matched, copies } = matched;
         let matching = self.index.matching(&event, matched);
-        *work += RECORD_WORK + record.fields.len() + matching.steps as usize;
+        *work += RECORD_WORK + record.fields.len() + event.inflated_bytes() + matching.steps as usize;
         let mut original = Original::new(event, record, origin, self.now.wall_ms);
         if original.is_spent_letter() {
             return None;

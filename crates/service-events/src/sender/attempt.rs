@@ -168,11 +168,16 @@ impl Answered {
             }
             DeliveryResult::Failed { why, after_ms } => {
                 let delay_ms = pace::backoff_ms(call.number, &mut state.random).max(after_ms);
-                if at_ms + delay_ms < call.deadline_ms {
+                // The count also includes leases that a crash has ended, perhaps before any request. So only a failed
+                // request ends a record, and a count alone never does.
+                if webhook.attempts_max.is_some_and(|max| call.number >= max) {
+                    why + "; the webhook allows no further attempt"
+                } else if at_ms + delay_ms < call.deadline_ms {
                     state.out.resolve(*namespace, call.receipt, release(delay_ms));
                     return (AttemptOutcome::Retried, Some(why));
+                } else {
+                    why + "; the record is too old for another attempt"
                 }
-                why + "; the record is too old for another attempt"
             }
             DeliveryResult::Dead(why) => why,
         };

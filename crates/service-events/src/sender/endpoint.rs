@@ -4,16 +4,19 @@
 //! Owns: a webhook's opened secrets, the id of a message, and the headers of a dead letter.
 //! Must not know: when a request starts, or what its answer means.
 //! Invariants:
-//! - Only an event's attributes become headers, percent-encoded. No other header of a record leaves the broker.
+//! - A request gets the event's attributes, its content encoding, its trace context, and the headers that the webhook
+//!   forwards. No other header of a record leaves the broker, and no value has a control character.
 //! - A record keeps its id through retries, restarts and redrives. Records with the same id have the same content.
 
 use crate::definitions::{Kind, Mode, Owner, Sealed, Secrets, Webhook};
+use crate::encoding::CONTENT_ENCODING;
 use crate::event::REPLY;
 use crate::event::{Event, Position};
 use crate::requests::ActiveWebhook;
 use crate::signature::{self, Key};
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
+use contract::cloud_event::TRACE_HEADERS;
 use contract::service::{ANSWER_BYTES_MAX, HttpRequest, Unseal};
 use kernel::Ctx;
 use kernel::api::lease::{DeadLetters, HeaderValue, Leased};
@@ -30,6 +33,10 @@ use std::sync::Arc;
 const FIRST_OFFSET: &str = "webhook-offset";
 /// An attempt keeps this much of its event's id.
 const EVENT_ID_BYTES_MAX: usize = 128;
+/// Common servers refuse a longer head. An event with more in its forwarded headers becomes a dead letter.
+const FORWARDED_BYTES_MAX: usize = 8 * 1024;
+/// A longer trace header stays behind, as W3C Trace Context allows from 512 bytes on.
+const TRACE_BYTES_MAX: usize = 1024;
 
 /// One revision of a webhook. It holds secrets, so this type has no `Debug`.
 pub struct Endpoint {
@@ -131,23 +138,26 @@ impl Endpoint {
     }
 
     /// # Errors
-    /// The attributes do not fit into the head of a request.
-    pub fn request(&self, id: &str, event: &Event<'_>, now_ms: u64) -> Result<HttpRequest, EventError> {
-        // A later header replaces an earlier one, so no configured header hides an attribute or the signature.
-        let event = event.cloud_event();
-        let mut headers = self.headers.clone();
+    /// The reason why the attributes or the forwarded headers do not fit into the head of a request.
+    pub fn request(&self, id: &str, event: &Event<'_>, now_ms: u64) -> Result<HttpRequest, String> {
+        // A later header replaces an earlier one. So no publisher replaces a configured header, and no configured
+        // header hides an attribute or the signature.
+        let mut headers = self.forwarded_headers(event)?;
+        headers.extend(trace_headers(event));
+        headers.extend(self.headers.iter().cloned());
         let mut body = Vec::new();
         match self.webhook.mode {
-            Mode::Binary if event.check() == Err(EventError::TooManyAttributes) => {
-                return Err(EventError::TooManyAttributes);
+            Mode::Binary if event.cloud_event().check() == Err(EventError::TooManyAttributes) => {
+                return Err(EventError::TooManyAttributes.to_string());
             }
             Mode::Binary => {
-                headers.extend(event.http_headers());
-                body.extend_from_slice(&event.data);
+                headers.extend(event.cloud_event().http_headers());
+                headers.extend(event.encoding().map(|encoding| (CONTENT_ENCODING.to_owned(), encoding.to_owned())));
+                body.extend_from_slice(event.data());
             }
             Mode::Structured => {
                 headers.push((CONTENT_TYPE.to_owned(), STRUCTURED_JSON.to_owned()));
-                contract::cloud_event::write(event, &mut body);
+                contract::cloud_event::write(&event.structured(), &mut body);
             }
         }
         let previous = self.previous_key.iter().filter(|(_, until_ms)| now_ms < *until_ms).map(|(key, _)| key);
@@ -157,6 +167,16 @@ impl Endpoint {
         let timeout_ms = self.webhook.timeout_ms;
         let answer_bytes_max = self.answer_bytes_max();
         Ok(HttpRequest { url, headers, body: body.into(), timeout_ms, answer_bytes_max })
+    }
+
+    /// A value that HTTP cannot carry becomes a byte sequence of RFC 9651: its base64 between colons.
+    fn forwarded_headers(&self, event: &Event<'_>) -> Result<Vec<(String, String)>, String> {
+        let found = self.webhook.forwarded_headers.iter().filter_map(|name| Some((name, event.header(name)?)));
+        if found.clone().map(|(name, value)| name.len() + value.len()).sum::<usize>() > FORWARDED_BYTES_MAX {
+            return Err(format!("the forwarded headers have more than {FORWARDED_BYTES_MAX} bytes"));
+        }
+        let text = |value| header_text(value).map_or_else(|| format!(":{}:", base64::write(value)), str::to_owned);
+        Ok(found.map(|(name, value)| (name.clone(), text(value))).collect())
     }
 
     /// Every letter gets all headers, which replace those of an earlier death.
@@ -173,4 +193,18 @@ impl Endpoint {
         let headers = headers.map(|(name, value)| (Bytes::from(name), HeaderValue::Fixed(value.into()))).into();
         DeadLetters { headers, ..DeadLetters::to_queue(Kind::Webhook.dead_queue(&self.webhook.name).into(), None) }
     }
+}
+
+/// The trace context of the record's headers, or else that of CloudEvents' extension for distributed tracing.
+fn trace_headers(event: &Event<'_>) -> impl Iterator<Item = (String, String)> {
+    let is_in_headers = event.header(TRACE_HEADERS[0]).is_some();
+    TRACE_HEADERS.into_iter().filter_map(move |name| {
+        let value = if is_in_headers { event.header(name)? } else { event.attribute(name)?.as_bytes() };
+        let text = header_text(value).filter(|text| text.len() <= TRACE_BYTES_MAX)?;
+        Some((name.to_owned(), text.to_owned()))
+    })
+}
+
+fn header_text(value: &[u8]) -> Option<&str> {
+    str::from_utf8(value).ok().filter(|text| !text.contains(char::is_control))
 }

@@ -224,7 +224,7 @@ impl Hook {
         };
         let request = match endpoint.request(&meta.id, &event, now.wall_ms) {
             Ok(request) => request,
-            Err(violation) => return self.give_up(now, &leased, &violation.to_string(), out),
+            Err(violation) => return self.give_up(now, &leased, &violation, out),
         };
         // Structured mode may have enlarged the body.
         charge.resize(request.body.len() + REQUEST_BYTES + request.answer_bytes_max);

@@ -134,8 +134,13 @@ impl Rig {
     }
 
     fn record(&mut self, headers: &[(&str, &str)]) -> Leased {
+        self.record_with(headers, b"{}")
+    }
+
+    fn record_with(&mut self, headers: &[(&str, &str)], body: &[u8]) -> Leased {
         let headers = headers.iter().map(|(name, value)| (name.to_string().into(), Some(value.to_string().into())));
-        let record = NewRecord { value: Some("{}".into()), headers: headers.collect(), ..NewRecord::default() };
+        let record =
+            NewRecord { value: Some(body.to_vec().into()), headers: headers.collect(), ..NewRecord::default() };
         let batch = batch::build(&[record], Numbering::NONE);
         let fields = Records::of(&batch.bytes()[HEADER_BYTES..], batch.header()).next().unwrap().unwrap().fields;
         self.offset += 1;
@@ -303,6 +308,51 @@ fn no_header_of_a_record_reaches_the_request_unescaped() {
     for (name, value) in &request.headers {
         assert!(!format!("{name}{value}").contains(char::is_control) && value != "mine", "{name}");
     }
+}
+
+#[test]
+fn a_request_has_the_trace_the_encoding_and_only_the_chosen_headers() {
+    let forwarded_headers = ["tenant", "raw", "authorization"].map(String::from).into();
+    let mut rig = Rig::new([Webhook { forwarded_headers, ..webhook("a") }]);
+    let chosen = [("Tenant", "x"), ("raw", "\r\n"), ("authorization", "mine"), ("other", "y")];
+    let record = rig.record(&[&chosen[..], &[("traceparent", "00-1"), ("content-encoding", "utf-8")]].concat());
+    let (request, _) = rig.attempt(record, answer(200, &[]));
+    let names = ["tenant", "raw", "authorization", "other", "traceparent", "content-encoding"];
+    assert_eq!(names.map(|name| header(&request, name)), ["x", ":DQo=:", "Bearer x", "", "00-1", ""]);
+    let large = rig.record(&[("tenant", &"x".repeat(9_000))]);
+    rig.lease("a", vec![large]);
+    assert!(letter_headers(&rig.resolutions.pop().unwrap())["webhook-error"].contains("forwarded headers"));
+}
+
+#[test]
+fn structured_mode_inflates_the_data_or_names_its_encoding() {
+    let mut rig = Rig::new([Webhook { mode: Mode::Structured, ..webhook("a") }]);
+    let gzip = model::compression::compress(model::compression::Compression::Gzip, b"[7]").unwrap();
+    for (encoding, expected) in [("gzip", r#""data":[7]"#), ("br", r#""contentencoding":"br""#)] {
+        let record = rig.record_with(&[("content-encoding", encoding), ("content-type", "application/json")], &gzip);
+        let (request, _) = rig.attempt(record, answer(200, &[]));
+        assert!(String::from_utf8_lossy(&request.body).contains(expected), "{encoding}");
+        assert_eq!(header(&request, "content-encoding"), "");
+    }
+}
+
+#[test]
+fn the_last_allowed_attempt_makes_a_dead_letter_but_a_crash_alone_does_not() {
+    let mut rig = Rig::new([Webhook { attempts_max: Some(2), ..webhook("a") }]);
+    let mut attempt = |deliveries, status| {
+        let record = Leased { deliveries, ..rig.record(&[]) };
+        rig.attempt(record, answer(status, &[])).1.unwrap()
+    };
+    assert!(matches!(attempt(1, 500), Resolution::Release { .. }));
+    assert_eq!(letter_headers(&attempt(2, 500))["webhook-attempts"], "2");
+    assert_eq!(attempt(3, 200), Resolution::AckLate);
+}
+
+#[test]
+fn a_webhook_without_newer_settings_keeps_the_bytes_of_link_version_9() {
+    let limits = (None::<u32>, 16u32, 15_000u64, 86_400_000u64, 1u64 << 30);
+    let former = borsh::to_vec(&("a", "u", Mode::Binary, false, None::<String>, limits)).unwrap();
+    assert_eq!(borsh::to_vec(&Webhook::new("a", "u")).unwrap(), former);
 }
 
 #[test]

@@ -6,9 +6,11 @@
 //! Source: RFC 9110, section 10.2.3 (`Retry-After`); the data plane contract of Knative Eventing (replies).
 
 use crate::definitions::{HOPS_MAX, ORIGIN};
+use crate::encoding::CONTENT_ENCODING;
 use crate::event::{FANOUT, HOPS, REPLY};
 use bytes::Bytes;
 use chrono::DateTime;
+use contract::cloud_event::TRACE_HEADERS;
 use contract::service::{ANSWER_BYTES_MAX, HttpResponse, Outcome};
 use kernel::Reply;
 use kernel::api::command::Publish;
@@ -99,7 +101,16 @@ pub fn replies(response: &HttpResponse, hops: u32, fanout: u32, now_ms: u64) -> 
                     "the reply would multiply the event beyond {FANOUT_MAX} copies"
                 )));
             }
-            events.into_iter().map(|event| record_of(event, hops, fanout, now_ms)).collect()
+            // A batch would store the answer's headers once for each event, so only a single reply keeps them.
+            let names = TRACE_HEADERS.into_iter().chain([CONTENT_ENCODING]).filter(|_| events.len() == 1);
+            let kept = names.filter_map(|name| Some((name.into(), Some(response.header(name)?.to_owned().into()))));
+            let kept: Vec<_> = kept.collect();
+            let record = |event| {
+                let mut record = record_of(event, hops, fanout, now_ms)?;
+                record.headers.extend(kept.iter().cloned());
+                Ok(record)
+            };
+            events.into_iter().map(record).collect()
         }
     }
 }

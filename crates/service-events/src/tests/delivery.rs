@@ -2,7 +2,10 @@
 //! Every matching event reaches every target once and in order, and the router does little else.
 
 use super::world::{Fault, World, bodies, record, to_queue, to_topic, trigger};
-use crate::definitions::{Cause, Kind, Target, TransformText};
+use crate::definitions::{Cause, Destination, Kind, Target, TransformText};
+use crate::encoding::DECODED_BYTES_MAX;
+use crate::group::MessageGroup;
+use crate::pattern::Undecided;
 use crate::requests::{Replay, Resume, SetPause};
 use contract::memory::Budget;
 use kernel::api::command::{AlterTopic, LocateBy, TopicSettings, Trim};
@@ -10,7 +13,7 @@ use kernel::api::queue::QueueSettings;
 use kernel::mirror::{SiteRole, SiteStatus, logs};
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, NewRecord, Numbering};
-use model::compression::Compression;
+use model::compression::{Compression, compress};
 use model::partitioner::place_of;
 use model::random::Random;
 use model::{Offset, ShardId};
@@ -110,6 +113,61 @@ fn a_copy_is_an_event_that_keeps_key_and_headers() {
         let values = ["colour", "subject", "ce_hops", "ce_source", "content-type"].map(|name| &*copy.headers[name]);
         assert_eq!(values, ["red", "eu.fr", "1", "/topics/bus", "application/json"]);
         assert!(!copy.headers.contains_key("trigger-target-index"));
+    }
+}
+
+#[test]
+fn a_pattern_reads_each_encoding_or_makes_a_dead_letter() {
+    let mut world = plain_world(1, 1);
+    world.put(trigger("all", "bus", EVEN, [to_queue("out")]));
+    let data = event(0, 0);
+    let packed = |codec, text: &str| compress(codec, text.as_bytes()).unwrap();
+    let structured = format!(r#"{{"specversion":"1.0","id":"1","source":"/s","type":"t","data":{data}}}"#);
+    let json = "application/json";
+    // The last column is the encoding of the copy, or `None` for a dead letter.
+    for (encoding, content_type, body, expected) in [
+        ("gzip", json, packed(Compression::Gzip, &data), Some("gzip")),
+        ("gzip:UTF-8", "text/plain", packed(Compression::Gzip, &data), Some("gzip:UTF-8")),
+        ("zstd", json, packed(Compression::Zstd, &data), Some("zstd")),
+        ("lz4", json, packed(Compression::Lz4, &data), Some("lz4")),
+        ("utf-8", json, data.clone().into(), Some("utf-8")),
+        ("gzip", json, data.clone().into(), Some("gzip")),
+        ("gzip", "application/cloudevents+json", packed(Compression::Gzip, &structured), Some("")),
+        ("br", json, vec![1, 2, 3], None),
+        ("gzip", json, vec![1, 2, 3], None),
+        ("zstd", json, packed(Compression::Zstd, &(" ".repeat(DECODED_BYTES_MAX) + &data)), None),
+    ] {
+        let headers = [("content-encoding", encoding), ("content-type", content_type)];
+        let headers = headers.map(|(name, value)| (name.into(), Some(value.into()))).into();
+        let record = NewRecord { value: Some(body.into()), headers, ..NewRecord::default() };
+        world.append("bus", 0, batch::build(&[record], Numbering::NONE));
+        let copy = world.take("out").pop().map(|mut copy| copy.headers.remove("content-encoding").unwrap_or_default());
+        let error = world.take("trigger.all.dead").pop().map(|letter| letter.headers["trigger-error"].clone());
+        assert_eq!((copy.as_deref(), error), (expected, expected.is_none().then(|| Undecided::Encoded.to_string())));
+    }
+}
+
+#[test]
+fn a_queue_gets_the_message_group_of_its_target() {
+    let mut world = plain_world(1, 1);
+    ["plain.fifo", "fixed", "path"].into_iter().for_each(|name| world.add_queue(name, QueueSettings::default()));
+    let grouped =
+        |name: &str, group| Target { to: Destination::GroupedQueue { name: name.into(), group }, transform: None };
+    assert!(world.try_put(trigger("t", "bus", "{}", [grouped("fixed", MessageGroup::Fixed(String::new()))])).is_err());
+    let fixed = grouped("fixed", MessageGroup::Fixed("g".into()));
+    let path = grouped("path", MessageGroup::Path("$.data.by".into()));
+    world.put(trigger("t", "bus", "{}", [to_queue("plain.fifo"), fixed, path]));
+    let records =
+        [record(r#"{"by":"ann"}"#), record(r#"{"by":7}"#), NewRecord { key: Some("k".into()), ..record("{}") }];
+    world.append("bus", 0, batch::build(&records, Numbering::NONE));
+    for (queue, keys) in [
+        ("out", &["", "", "k"][..]),
+        ("plain.fifo", &["t", "t", "k"]),
+        ("fixed", &["g", "g", "g"]),
+        ("path", &["ann", "7"]),
+        ("trigger.t.dead", &["k"]),
+    ] {
+        assert_eq!(Vec::from_iter(world.take(queue).into_iter().map(|message| message.key)), keys, "{queue}");
     }
 }
 

@@ -52,6 +52,7 @@ pub enum Fault {
 /// A record as a test sees it.
 #[derive(Clone, Debug)]
 pub struct Message {
+    pub key: String,
     pub body: String,
     pub headers: BTreeMap<String, String>,
 }
@@ -97,7 +98,7 @@ impl Message {
     fn of(record: &Record<'_>) -> Message {
         let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
         let headers = record.headers().map(|(name, value)| (text(Some(name)), text(value))).collect();
-        Message { body: text(record.value), headers }
+        Message { key: text(record.key), body: text(record.value), headers }
     }
 }
 

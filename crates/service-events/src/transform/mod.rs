@@ -11,6 +11,7 @@ mod tests;
 
 use crate::event::Event;
 use crate::fields;
+use crate::pattern::Undecided;
 use path::Path;
 use serde::de::IgnoredAny;
 use std::fmt;
@@ -68,6 +69,8 @@ pub enum TransformError {
     NotJson(String),
     OutputTooLong,
     TooCostly,
+    /// A path leads into data whose content encoding the broker cannot undo.
+    Encoded,
 }
 
 impl Transform {
@@ -155,6 +158,11 @@ impl Transform {
         for part in &self.parts {
             match part {
                 TemplatePart::Literal(text) => body.extend_from_slice(text.as_bytes()),
+                TemplatePart::Value(at, _) if self.paths[*at].starts_at_data() && event.decoded_data().is_err() => {
+                    // The attempt to inflate may have been long, and counts as work.
+                    *bytes_left = bytes_left.saturating_sub(event.inflated_bytes());
+                    return Err(TransformError::Encoded);
+                }
                 TemplatePart::Value(at, place) => {
                     place.write(self.paths[*at].find(event.json(), bytes_left)?, &mut body)
                 }
@@ -239,6 +247,7 @@ impl fmt::Display for TransformError {
             TransformError::NotJson(why) => write!(f, "the transform yields no JSON: {why}"),
             TransformError::OutputTooLong => write!(f, "the transform's output exceeds {OUTPUT_BYTES_MAX} bytes"),
             TransformError::TooCostly => write!(f, "the transform's paths read more than {READ_BYTES_MAX} bytes"),
+            TransformError::Encoded => Undecided::Encoded.fmt(f),
         }
     }
 }

@@ -33,6 +33,10 @@ impl Path {
         Ok(Path(steps))
     }
 
+    pub(super) fn starts_at_data(&self) -> bool {
+        matches!(self.0.first(), Some(Step::Member(name)) if name == "data")
+    }
+
     /// Returns the JSON text of the value, if the value exists. Each step takes its object's size from `bytes_left`.
     pub(super) fn find<'j>(
         &self,

@@ -104,6 +104,12 @@ pub struct Create {
     /// An older event becomes a dead letter [default: 24h]
     #[arg(long = "max-age", value_name = "TIME", value_parser = read_duration_ms)]
     age_ms_max: Option<i64>,
+    /// An event becomes a dead letter after this many attempts; 0 sets no limit [default: 0]
+    #[arg(long = "max-attempts", value_name = "N")]
+    attempts_max: Option<u32>,
+    /// The record's headers that a request gets too, with commas; '' forwards none
+    #[arg(long, value_name = "NAMES")]
+    forward_headers: Option<String>,
     /// The limit of the waiting events [default: 1GiB]
     #[arg(long = "max-size", value_name = "SIZE", value_parser = read_size)]
     queue_bytes_max: Option<u64>,
@@ -171,11 +177,14 @@ impl Create {
         for name in &self.headers {
             headers.insert(name.clone(), read_line(&format!("Value of {}", plain(name)))?.into());
         }
+        let forwarded =
+            self.forward_headers.as_deref().map(|names| names.split([',', ' ']).filter(|it| !it.is_empty()));
         let body = json!({
             "url": url, "secret": secret, "headers": (self.no_headers || !headers.is_empty()).then_some(headers),
             "mode": self.mode, "ordered": self.ordered, "reply_topic": self.reply_topic, "rate_max": self.rate,
             "in_flight_max": self.in_flight, "timeout_ms": self.timeout_ms, "age_ms_max": self.age_ms_max,
-            "queue_bytes_max": self.queue_bytes_max,
+            "queue_bytes_max": self.queue_bytes_max, "attempts_max": self.attempts_max,
+            "forwarded_headers": forwarded.map(Vec::from_iter),
         });
         let saved = self.it.call(KIND, "PUT", "", Some(body))?;
         report(&self.it, if saved["created"] == true { "created" } else { "changed" }, &saved)
@@ -265,6 +274,7 @@ fn show(api: &Api, webhook: &Webhook) -> Result<(), CommandError> {
         ("state", state_text(webhook.state, webhook.reason.as_deref())),
         ("url", webhook.url.clone()),
         ("headers", webhook.headers.join(", ")),
+        ("forwards", webhook.forwarded_headers.join(", ")),
         ("mode", json!(webhook.mode).as_str().unwrap_or_default().to_owned()),
         ("order", if webhook.ordered { "by key" } else { "none" }.to_owned()),
         ("reply topic", webhook.reply_topic.clone().unwrap_or_default()),
@@ -272,6 +282,7 @@ fn show(api: &Api, webhook: &Webhook) -> Result<(), CommandError> {
         ("in flight", format!("at most {}", webhook.in_flight_max)),
         ("timeout", format!("{} ms", webhook.timeout_ms)),
         ("gives up after", age(webhook.age_ms_max)),
+        ("attempts", webhook.attempts_max.map(|count| format!("at most {count}")).unwrap_or_default()),
         ("old secret until", until.unwrap_or_default()),
         ("owner", webhook.owner.as_deref().unwrap_or(OPERATOR).to_owned()),
         ("queue", KIND.queue(&webhook.name)),

@@ -40,7 +40,7 @@ pub static WEBHOOKS: Section = Section {
             json!({
                 "paused": false, "header_names": [], "mode": "binary", "ordered": false, "reply_topic": "",
                 "rate_max": 0, "in_flight_max": in_flight_max, "timeout_ms": timeout_ms, "age_ms_max": age_ms_max,
-                "queue_bytes_max": queue_bytes_max,
+                "queue_bytes_max": queue_bytes_max, "attempts_max": 0, "forwarded_headers": [],
             })
         },
         secrets: &["secret", "headers", "full_url"],
@@ -52,7 +52,9 @@ pub static WEBHOOKS: Section = Section {
     },
     list: pending!(|admin, namespace| webhooks(admin, namespace).await),
     compare: pending!(|it| {
-        it.row["header_names"] = json!(lowercase(&parse::<Vec<String>>(&it.row["header_names"])?));
+        for field in ["header_names", "forwarded_headers"] {
+            it.row[field] = json!(lowercase(&parse::<Vec<String>>(&it.row[field])?));
+        }
         let is_lowered = |field: &str| it.row[field].as_u64() < it.current[field].as_u64();
         if !is_lowered("age_ms_max") && !is_lowered("queue_bytes_max") {
             return Ok(Effect::Safe);

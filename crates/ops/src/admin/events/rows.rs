@@ -185,6 +185,8 @@ pub fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Dep
         timeout_ms: webhook.timeout_ms,
         age_ms_max: webhook.age_ms_max,
         queue_bytes_max: webhook.queue_bytes_max,
+        attempts_max: webhook.attempts_max,
+        forwarded_headers: webhook.forwarded_headers,
         previous_secret_until_ms,
         state,
         reason,

@@ -46,6 +46,13 @@ pub struct TriggerTarget {
     /// The queue that gets each event exactly once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
+    /// The message group of every event in the queue. By default the group is the event's key, and in a FIFO queue
+    /// the events without a key share one group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The path to each event's message group, such as `$.data.customer`. Excludes `group`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_path: Option<String>,
     /// The exchange that routes each event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exchange: Option<String>,
@@ -175,7 +182,7 @@ pub struct TargetOutput {
     pub target: String,
     /// The data, cut at 4 KiB; null if the transform fails.
     pub data: Option<Payload>,
-    /// The reason why the transform fails. The copy would become a dead letter.
+    /// The reason why the transform or the path to the message group fails. The copy would become a dead letter.
     pub error: Option<String>,
 }
 
@@ -239,6 +246,10 @@ pub struct NewWebhook {
     pub age_ms_max: Option<u64>,
     /// The webhook's queue refuses events beyond this size. The default is 1 GiB.
     pub queue_bytes_max: Option<u64>,
+    /// An event becomes a dead letter after this many attempts. 0, the default, sets no limit.
+    pub attempts_max: Option<u32>,
+    /// The names of up to 16 headers of the record that a request gets too. The names replace all earlier ones.
+    pub forwarded_headers: Option<Vec<String>>,
 }
 
 /// The result of saving a webhook, or of a rotation.
@@ -285,6 +296,11 @@ pub struct Webhook {
     pub age_ms_max: u64,
     /// The webhook's queue refuses events beyond this size.
     pub queue_bytes_max: u64,
+    /// An event becomes a dead letter after this many attempts; null for no limit.
+    pub attempts_max: Option<u32>,
+    /// The names of the record's headers that a request gets too.
+    #[serde(default)]
+    pub forwarded_headers: Vec<String>,
     /// The previous secret signs too until this time, in milliseconds since 1970.
     pub previous_secret_until_ms: Option<u64>,
     /// The state.

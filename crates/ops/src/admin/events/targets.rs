@@ -6,6 +6,7 @@
 use super::shapes::{TriggerTarget, TriggerTransform};
 use crate::admin::{AdminError, Result};
 use service_events::definitions::{Destination, Target, TransformText};
+use service_events::group::MessageGroup;
 use std::fmt;
 use std::str::FromStr;
 
@@ -18,12 +19,23 @@ impl TriggerTarget {
     }
 
     pub(super) fn into_definition(self) -> Result<Target> {
-        let TriggerTarget { topic, queue, exchange, key, webhook, transform } = self;
+        let TriggerTarget { topic, queue, group, group_path, exchange, key, webhook, transform } = self;
+        let group = match (group, group_path) {
+            (None, None) => None,
+            (Some(group), None) if queue.is_some() => Some(MessageGroup::Fixed(group)),
+            (None, Some(path)) if queue.is_some() => Some(MessageGroup::Path(path)),
+            _ => {
+                return Err(AdminError::invalid("among the targets, only a queue takes either a group or a group_path"));
+            }
+        };
         let to = match (topic, queue, exchange, webhook) {
             (None, None, Some(name), None) => Destination::Exchange { name, key },
             _ if key.is_some() => return Err(AdminError::invalid("among the targets, only an exchange takes a key")),
             (Some(name), None, None, None) => Destination::Topic(name),
-            (None, Some(name), None, None) => Destination::Queue(name),
+            (None, Some(name), None, None) => match group {
+                Some(group) => Destination::GroupedQueue { name, group },
+                None => Destination::Queue(name),
+            },
             (None, None, None, Some(name)) => Destination::Webhook(name),
             _ => return Err(AdminError::invalid("each of the targets names one topic, queue, exchange or webhook")),
         };
@@ -58,6 +70,12 @@ impl From<Target> for TriggerTarget {
         match to {
             Destination::Topic(name) => TriggerTarget { topic: Some(name), ..rest },
             Destination::Queue(name) => TriggerTarget { queue: Some(name), ..rest },
+            Destination::GroupedQueue { name, group: MessageGroup::Fixed(group) } => {
+                TriggerTarget { queue: Some(name), group: Some(group), ..rest }
+            }
+            Destination::GroupedQueue { name, group: MessageGroup::Path(path) } => {
+                TriggerTarget { queue: Some(name), group_path: Some(path), ..rest }
+            }
             Destination::Exchange { name, key } => TriggerTarget { exchange: Some(name), key, ..rest },
             Destination::Webhook(name) => TriggerTarget { webhook: Some(name), ..rest },
         }
@@ -109,6 +127,8 @@ mod tests {
             "exchange:a:b:c",
             "webhook:a",
             r#"{"exchange":"a:b"}"#,
+            r#"{"queue":"a","group":"g"}"#,
+            r#"{"queue":"a","group_path":"$.id"}"#,
             r#"{"queue":"a\nb"}"#,
             r#"{"topic":"a","transform":{"template":"<id>","paths":{"id":"$.id"}}}"#,
         ] {

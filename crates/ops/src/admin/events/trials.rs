@@ -11,6 +11,7 @@ use crate::admin::{Admin, AdminError, Result, Scope};
 use model::batch::Record;
 use service_events::definitions::{TARGETS_MAX, TransformText, Trigger};
 use service_events::event::{Event, Position};
+use service_events::group::Grouping;
 use service_events::pattern::Pattern;
 use service_events::transform::Transform;
 
@@ -25,6 +26,7 @@ pub(super) struct Trial<'a> {
     pattern: Pattern,
     /// One for each target.
     transforms: Vec<Option<Transform>>,
+    groupings: Vec<Grouping>,
 }
 
 impl<'a> Trial<'a> {
@@ -35,7 +37,10 @@ impl<'a> Trial<'a> {
         let pattern = Pattern::parse(&trigger.pattern).map_err(|error| AdminError::invalid(error.to_string()))?;
         let compiled = trigger.targets.iter().map(|it| it.transform.as_ref().map(TransformText::compile).transpose());
         let transforms = compiled.collect::<std::result::Result<_, _>>();
-        Ok(Trial { trigger, pattern, transforms: transforms.map_err(|error| AdminError::invalid(error.to_string()))? })
+        let transforms = transforms.map_err(|error| AdminError::invalid(error.to_string()))?;
+        let groupings =
+            trigger.targets.iter().map(|it| Grouping::of(&trigger.name, &it.to).map_err(AdminError::invalid));
+        Ok(Trial { trigger, pattern, transforms, groupings: groupings.collect::<Result<_>>()? })
     }
 
     /// The sample stands for a record of the trigger's topic, without a key and without headers.
@@ -74,13 +79,15 @@ impl<'a> Trial<'a> {
         let shown = |bytes: &[u8]| Payload::new(bytes, Encoding::Text, SHOWN_BYTES_MAX);
         let verdict = self.pattern.matches(&event);
         let mut outputs = Vec::new();
-        for (target, transform) in self.trigger.targets.iter().zip(&self.transforms).filter(|_| verdict == Ok(true)) {
+        let targets = self.trigger.targets.iter().zip(&self.transforms).zip(&self.groupings);
+        for ((target, transform), grouping) in targets.filter(|_| verdict == Ok(true)) {
             let (data, error) = match transform.as_ref().map(|transform| transform.apply(&event)) {
                 None => (Some(shown(event.data())), None),
                 Some(Ok(output)) => (Some(shown(&output.body)), None),
                 Some(Err(error)) => (None, Some(error.to_string())),
             };
-            outputs.push(TargetOutput { target: target.to.to_string(), data, error });
+            let error = error.or_else(|| grouping.group(&event, record.key.is_some(), &mut 0).err());
+            outputs.push(TargetOutput { target: target.to.to_string(), data: data.filter(|_| error.is_none()), error });
         }
         TestedEvent {
             partition: Some(partition),

@@ -13,7 +13,8 @@ use crate::admin::{Admin, AdminError, Fields, Page, Query, Result, Scope, topics
 use kernel::Reply;
 use kernel::api::command::LocateBy;
 use kernel::auth::Action;
-use service_events::definitions::{self, Kind, Target};
+use model::format::Format;
+use service_events::definitions::{self, Destination, Kind, Target};
 use service_events::requests::{DescribeTrigger, Offsets, PutTrigger, Replay};
 
 impl Admin {
@@ -47,6 +48,9 @@ impl Admin {
         if is_dry {
             let events = Trial::of(&trigger)?.with_newest(self, &scope, NEWEST_DEFAULT).await?;
             return Ok(SavedTrigger { created: false, events });
+        }
+        if trigger.targets.iter().any(|target| matches!(target.to, Destination::GroupedQueue { .. })) {
+            self.require_format(Format::V5, "a target's message group")?;
         }
         crate::admin::circles::check_trigger(&scope, &trigger).await?;
         let targets: Vec<String> = trigger.targets.iter().map(|target| target.to.to_string()).collect();

@@ -17,16 +17,19 @@ use kernel::api::queue::Route;
 use kernel::auth::Action;
 use kernel::{Command, Reply};
 use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE};
+use model::format::Format;
 use model::{base64, batch};
 use service_events::definitions::{self, Kind, Mode, Sealed, Secrets};
 use service_events::requests::{DescribeWebhook, PutWebhook, Rotate};
 use service_events::signature;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const HEADERS_MAX: usize = 16;
 const HEADER_BYTES_MAX: usize = 4096;
 /// The broker sets these headers, and those that begin with `ce-` or `webhook-`.
 const OWN_HEADERS: [&str; 6] = ["connection", "content-length", "content-type", "expect", "host", "transfer-encoding"];
+/// These headers describe the body or the connection, so a publisher must not choose them either.
+const UNFORWARDED_HEADERS: [&str; 5] = ["content-encoding", "keep-alive", "te", "trailer", "upgrade"];
 const OVERLAP_MS_DEFAULT: u64 = 86_400_000;
 const OVERLAP_MS_MAX: u64 = 30 * 86_400_000;
 
@@ -64,6 +67,9 @@ impl Admin {
         let webhook = merged(name, old, &new)?;
         let outlet = self.host.outlet();
         webhook.check().map_err(AdminError::invalid)?;
+        if webhook.needs_format_5() {
+            self.require_format(Format::V5, "a webhook with a greatest number of attempts or with forwarded headers")?;
+        }
         let host = outlet.host_of(&webhook.url).map_err(AdminError::invalid)?;
         if new.url.is_some() {
             outlet
@@ -159,7 +165,24 @@ fn merged(name: &str, old: Option<definitions::Webhook>, new: &NewWebhook) -> Re
         timeout_ms: new.timeout_ms.unwrap_or(old.timeout_ms),
         age_ms_max: new.age_ms_max.unwrap_or(old.age_ms_max),
         queue_bytes_max: new.queue_bytes_max.unwrap_or(old.queue_bytes_max),
+        attempts_max: new.attempts_max.or(old.attempts_max).filter(|count| *count > 0),
+        forwarded_headers: new.forwarded_headers.as_deref().map_or(Ok(old.forwarded_headers), forwarded_names)?,
     })
+}
+
+/// The names in lowercase, sorted, and each name once.
+fn forwarded_names(names: &[String]) -> Result<Vec<String>> {
+    if names.len() > HEADERS_MAX {
+        return Err(AdminError::invalid(format!("a webhook forwards at most {HEADERS_MAX} headers")));
+    }
+    let names: BTreeSet<String> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
+    for name in &names {
+        check_header(name, "")?;
+        if UNFORWARDED_HEADERS.contains(&name.as_str()) {
+            return Err(AdminError::invalid(format!("the broker sets the header {name}")));
+        }
+    }
+    Ok(names.into_iter().collect())
 }
 
 /// A malformed name may be a pasted secret, so its refusal repeats nothing. Source: RFC 9110, section 5.

@@ -380,6 +380,7 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         create-webhook | name=w&url=https://1.2.3.4/in&authorization=k | webhook?name=w&tab=settings | >authoriz
         pause-webhook?name=w | reason=later | webhook?name=w | later
         change-webhook?name=w | mode=structured&rate=77 | webhook?name=w&tab=settings | >77<
+        change-webhook?name=w | mode=binary&attempts=78&forward=Tenant | webhook?name=w&tab=settings | >78<
         rotate-webhook?name=w | overlap=1h | webhook?name=w&tab=settings | The old secret ends
         resume-webhook?name=w | - | webhooks | Running
         set-webhook-owner?name=w | user=guest | webhooks | Running

@@ -10,6 +10,8 @@ use crate::support::process::{Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
 use crate::support::s3::Bucket;
 use crate::support::s3::wire::{self, Message};
+use crate::support::web_client::{self, WebClient};
+use model::compression::{Compression, compress};
 use serde_json::{Value, json};
 use std::ops::Range;
 
@@ -137,6 +139,49 @@ fn hops_end_a_circle_through_a_webhooks_replies() {
     until(|| administer(&node, "GET /v1/webhooks/echo")["dead_letters"] == 1);
     // The trigger and the reply each count as a hop.
     assert_eq!(administer(&node, "GET /v1/triggers/t")["delivered"], 8);
+}
+
+#[test]
+fn encoding_and_trace_reach_receivers_and_endpoints_and_new_settings_survive_a_kill() {
+    let dir = TestDir::new();
+    let settings = [("POLYLOG_EGRESS_ALLOW", "127.0.0.1")];
+    let mut node = Node::start_with(&dir.data(), &settings);
+    let (sender, requests) = std::sync::mpsc::channel();
+    let endpoint = wire::serve(move |request| sender.send(request).ok().map(|()| Message::response(500, "")));
+    add_bus(&node);
+    for name in ["whole", "part"] {
+        let new =
+            json!({ "url": format!("http://{endpoint}/{name}"), "attempts_max": 1, "forwarded_headers": ["Tenant"] });
+        administer(&node, &format!("PUT /v1/webhooks/{name} {new}"));
+    }
+    let part = json!({ "webhook": "part", "transform": { "path": "$.data.n" } });
+    let targets = json!([{ "webhook": "whole" }, part, { "queue": "out", "group_path": "$.data.n" }]);
+    let new = json!({ "topic": "bus", "pattern": { "data": { "n": [7] } }, "targets": targets });
+    administer(&node, &format!("PUT /v1/triggers/t {new}"));
+    node.kill();
+    let node = Node::start_with(&dir.data(), &settings);
+
+    let gzip = compress(Compression::Gzip, br#"{"n":7}"#).unwrap();
+    let head = format!(
+        "POST /topics/bus HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\nContent-Encoding: gzip\r\n\
+         traceparent: 00-1-2-01\r\ntracestate: a=1\r\ntracestate: b=2\r\nPolylog-Header-Tenant: x\r\n\r\n",
+        gzip.len()
+    );
+    assert_eq!(Message { head, body: gzip.clone() }.send_to(web_client::address(&node)).unwrap().status(), 202);
+    let received = WebClient::connect(&node).ok("POST /queues/out/receive?wait_s=50")["messages"][0].take();
+    let headers = ["content-encoding", "traceparent", "tracestate"].map(|name| received["headers"][name].clone());
+    assert_eq!((headers, &received["key"]), (["gzip", "00-1-2-01", "a=1,b=2"].map(Value::from), &json!("7")));
+    for name in ["whole", "part"] {
+        until(|| administer(&node, &format!("GET /v1/webhooks/{name}"))["dead_letters"] == 1);
+    }
+    let requests = Vec::from_iter(requests.try_iter());
+    assert_eq!(requests.len(), 2);
+    for Message { head, body } in requests {
+        let is_whole = head.starts_with("POST /whole");
+        assert!(["traceparent: 00-1-2-01", "tracestate: a=1,b=2", "tenant: x"].iter().all(|it| head.contains(it)));
+        assert_eq!(head.contains("content-encoding: gzip"), is_whole, "{head}");
+        assert_eq!(body, if is_whole { &gzip[..] } else { b"7" });
+    }
 }
 
 #[test]
