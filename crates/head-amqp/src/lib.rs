@@ -26,7 +26,8 @@ mod tests;
 pub use head::Amqp;
 pub use map::ORIGIN;
 pub use map::guests::GuestArguments;
-pub use map::policy::{Applied, Policies, Policy, WrittenPolicy};
+pub use map::policy::{Applied, Policies, Policy, WrittenPolicy, usable_key};
+pub use map::support;
 pub use settings::Settings;
 
 use wire::Table;

@@ -253,9 +253,9 @@ impl Connection {
                 }
             }
             Request::Publish(publish) => self.publish(now, catalog, *publish),
-            Request::Settle { settlement, leases } => self.settle(leases, map::how(settlement)),
+            Request::Settle { settlement, leases } => self.settle(leases, self.how(settlement)),
             Request::Recover { channel, leases } => {
-                self.settle(leases, SettleAction::Release);
+                self.settle(leases, self.how(crate::session::Settlement::Requeue));
                 self.session.handle_answer(now, channel, &BasicRecoverOk {}.into());
             }
             Request::Commit { channel, publishes, settled } => self.commit(now, channel, publishes, settled),
@@ -348,10 +348,20 @@ impl Connection {
         }
     }
 
-    /// Refuses a feature of format 4 while an older node may own the vhost.
-    fn check_format(&self, feature: Option<&str>) -> Result<(), Refusal> {
-        let Some((feature, format)) = feature.zip(self.format.as_ref()) else { return Ok(()) };
-        format.require(Format::V4, feature).map_err(|reason| Refusal::Format { reason })
+    /// An older node cannot decode a return, and treats every requeue alike.
+    fn how(&self, settlement: crate::session::Settlement) -> SettleAction {
+        match map::how(settlement) {
+            SettleAction::Return if self.format.as_ref().is_some_and(|gate| !gate.allows(Format::V5)) => {
+                SettleAction::Release
+            }
+            how => how,
+        }
+    }
+
+    /// Refuses a feature of a newer format while an older node may own the vhost.
+    fn check_format(&self, feature: Option<(Format, &str)>) -> Result<(), Refusal> {
+        let Some(((format, feature), gate)) = feature.zip(self.format.as_ref()) else { return Ok(()) };
+        gate.require(format, feature).map_err(|reason| Refusal::Format { reason })
     }
 
     fn say(&mut self, now: Now, channel: ChannelKey, method: MethodId, is_nowait: bool, answer: &Method) {
@@ -367,7 +377,8 @@ impl Connection {
         let names = self.names.entry(channel).or_default();
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
         let started = basic_consume::start(&mut cx, names, (consumer, number), &mut method, limits);
-        let feature = basic_consume::batching(&method.arguments).ok().flatten().map(|_| "delivery in batches");
+        let feature =
+            basic_consume::batching(&method.arguments).ok().flatten().map(|_| (Format::V4, "delivery in batches"));
         match started.and_then(|started| self.check_format(feature).map(|()| started)) {
             Ok((declare, consume)) => {
                 if let Some(declare) = declare {
@@ -525,7 +536,7 @@ impl Connection {
         for settled in settled {
             let mut leases = settled.deliveries.into_iter().map(|(_, lease)| lease).collect();
             self.take_back(&mut leases);
-            settles.push(Settle { leases, how: map::how(settled.settlement) });
+            settles.push(Settle { leases, how: self.how(settled.settlement) });
         }
         let leases = settles.iter().flat_map(|settle| settle.leases.iter().copied()).collect();
         let mut routes = Vec::with_capacity(publishes.len());

@@ -446,6 +446,11 @@ pub enum Refusal {
     InternalExchange {
         exchange: Box<Object>,
     },
+    /// A type that RabbitMQ has.
+    LackingExchangeType {
+        kind: ShortString,
+        reason: &'static str,
+    },
     ExchangeType {
         kind: ShortString,
     },
@@ -553,6 +558,7 @@ impl Refusal {
             | Refusal::InUse { .. }
             | Refusal::NotEmpty { .. }
             | Refusal::ExchangeType { .. }
+            | Refusal::LackingExchangeType { .. }
             | Refusal::Match { .. }
             | Refusal::UserId { .. }
             | Refusal::Expiration { .. }
@@ -757,6 +763,7 @@ impl fmt::Display for Refusal {
             Refusal::DefaultExchange => f.write_str("operation not permitted on the default exchange"),
             Refusal::SystemExchange { exchange } => write!(f, "deletion of system {exchange} not allowed"),
             Refusal::InternalExchange { exchange } => write!(f, "cannot publish to internal {exchange}"),
+            Refusal::LackingExchangeType { kind, reason } => write!(f, "invalid exchange type '{kind}': {reason}"),
             Refusal::ExchangeType { kind } => write!(f, "invalid exchange type '{kind}'"),
             Refusal::Match { value } => {
                 let value = Snippet::term(value.as_bytes());

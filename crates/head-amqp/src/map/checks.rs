@@ -12,7 +12,6 @@ const SUBJECT: &str = "x-schema-subject";
 /// A table from patterns of routing keys to subjects.
 const FILTERS: &str = "x-schema-filters";
 const VALIDATION: &str = "x-schema-validation";
-pub(super) const ARGUMENTS: [&str; 3] = [SUBJECT, FILTERS, VALIDATION];
 
 /// Every publish is compared with each filter, so a longer table is refused.
 const FILTERS_MAX: usize = 64;

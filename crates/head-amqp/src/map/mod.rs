@@ -14,12 +14,14 @@ pub mod guests;
 pub mod policy;
 pub mod queue;
 pub mod record;
+pub mod support;
 
 use crate::errors::Refusal;
 use crate::session::Settlement;
 use crate::wire::methods::ExchangeDeclare;
 use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
+use contract::support::Support;
 use kernel::Command;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{DeclareExchange, ExchangeSettings, Lifetime, SettleAction};
@@ -28,6 +30,7 @@ use model::TopicId;
 use model::random::Random;
 use policy::Policies;
 use std::sync::Arc;
+use support::Subject;
 
 /// Marks the records that this head writes. The number is stored and never changes.
 pub const ORIGIN: Origin = Origin::of_head(2);
@@ -45,6 +48,11 @@ pub fn name(name: &ShortString) -> Result<Arc<str>, Refusal> {
 /// # Errors
 /// The type is unknown, or its arguments are invalid.
 pub fn exchange_kind(kind: &ShortString, arguments: &Table) -> Result<(Kind, bool), Refusal> {
+    match kind.as_str().and_then(|name| support::find(Subject::ExchangeType, name)).map(|entry| entry.support) {
+        Some(Support::Acts(_) | Support::Harmless(_)) => {}
+        Some(Support::Refused(reason)) => return Err(Refusal::LackingExchangeType { kind: kind.clone(), reason }),
+        None => return Err(Refusal::ExchangeType { kind: kind.clone() }),
+    }
     if kind == "x-delayed-message" {
         let Some(Value::String(behind)) = arguments.get("x-delayed-type") else { return Err(Refusal::DelayedType) };
         let behind = ShortString::new(behind).filter(|behind| behind != "x-delayed-message");
@@ -58,6 +66,7 @@ pub fn exchange_kind(kind: &ShortString, arguments: &Table) -> Result<(Kind, boo
         b"fanout" | b"x-federation-upstream" => Kind::Fanout,
         b"topic" => Kind::Pattern,
         b"headers" => Kind::Headers,
+        b"x-modulus-hash" => Kind::Hash(HashOf::UnweightedKey),
         b"x-consistent-hash" => Kind::Hash(hash_of(arguments)?),
         _ => return Err(Refusal::ExchangeType { kind: kind.clone() }),
     };
@@ -130,6 +139,7 @@ pub fn exchange_stored(settings: &ExchangeSettings) -> (ShortString, Table) {
         Kind::Fanout => "fanout",
         Kind::Pattern => "topic",
         Kind::Headers => "headers",
+        Kind::Hash(HashOf::UnweightedKey) => "x-modulus-hash",
         Kind::Hash(_) => "x-consistent-hash",
     };
     (kind.unwrap_or_else(|| plain.into()), arguments)
@@ -252,7 +262,8 @@ fn number(field: &RawField<'_>) -> Option<Number> {
 pub fn how(settlement: Settlement) -> SettleAction {
     match settlement {
         Settlement::Ack => SettleAction::Ack,
-        Settlement::Requeue => SettleAction::Release,
+        Settlement::Requeue => SettleAction::Return,
+        Settlement::Retry => SettleAction::Release,
         Settlement::Discard => SettleAction::Reject,
     }
 }

@@ -1,44 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Policies: settings that operators apply to a vhost's queues and exchanges by name pattern.
 //!
-//! Owns: the valid policy keys, the choice of policy for an object, and merging policies with declared arguments.
+//! Owns: the choice of policy for an object, and merging policies with declared arguments.
 //! Must not know: where policies are stored or when they change.
 //!
 //! The matching policy with the highest priority applies, together with the best matching operator policy. For a limit,
-//! the lowest value wins. For any other key, the declared argument wins over the policy. A policy key is a queue
+//! the lowest value wins. For most other keys, the declared argument wins over the policy. A policy key is a queue
 //! argument without `x-`; this module stores keys with the prefix.
 //!
 //! Source: RabbitMQ's guide on policies, and its public source.
 
 use super::checks;
 use super::queue::{self, REPLY_TO};
-use crate::errors::{BadArgument, QueueType};
+use super::support::{self, Entry, LOWEST, OPERATOR, POLICY_WINS, Subject};
+use crate::errors::QueueType;
 use crate::wire::{ShortString, Table, TableWriter, Value};
+use contract::support::Support;
 use kernel::api::command::TopicSettings;
 use kernel::api::queue::{ExchangeSettings, QueueSettings};
 use kernel::auth::Pattern;
 use std::sync::Arc;
-
-/// Arguments where the lowest value wins.
-const LIMITS: [&str; 8] = [
-    "x-message-ttl",
-    "x-expires",
-    "x-max-length",
-    "x-max-length-bytes",
-    "x-max-in-memory-length",
-    "x-max-in-memory-bytes",
-    "x-delivery-limit",
-    queue::OVERLOAD_WAIT_MS,
-];
-
-/// An operator policy may set these arguments besides the limits, and wins over a regular policy.
-const OVERRIDES: [&str; 3] = ["x-overflow", "x-queue-version", "x-target-group-size"];
-
-/// Exported definitions contain the keys for mirrors and federation. Such a key has no effect, as in a RabbitMQ 4
-/// without upstreams, but its policy still hides the policies of lower priority.
-fn is_inert(setting: &str) -> bool {
-    setting.starts_with("ha-") || setting.starts_with("federation-upstream")
-}
 
 /// The kinds of object that a policy covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,13 +81,15 @@ impl Policy {
         let mut settings = TableWriter::new();
         for (setting, value) in definition.iter() {
             let setting = setting.to_string();
-            let argument = argument_of(&setting);
-            check(&argument, &value).map_err(|why| format!("{setting} is invalid: {why}"))?;
-            let is_for_operators = LIMITS.iter().chain(&OVERRIDES).any(|known| *known == argument);
-            if *is_operators && !is_for_operators && !is_inert(&setting) {
+            let entry = usable_key(&setting).map_err(|why| format!("{setting} is invalid: {why}"))?;
+            // The dead-letter exchange may come from the queue's own arguments.
+            let check = if setting == "dead-letter-routing-key" { queue::text } else { entry.check };
+            check(&value, &Table::EMPTY).map_err(|why| format!("{setting} is invalid: {why}"))?;
+            if *is_operators && !entry.is(OPERATOR) {
                 return Err(format!("{setting} is not a limit; an operator policy may set only limits"));
             }
-            settings = settings.field(&argument, &value);
+            let argument = if entry.name.starts_with("x-") { entry.name } else { setting.as_str() };
+            settings = settings.field(argument, &value);
         }
         let priority = *priority;
         let is_operators = *is_operators;
@@ -116,25 +99,21 @@ impl Policy {
     }
 }
 
-fn argument_of(setting: &str) -> String {
-    let prefix = if setting == ALTERNATE || is_inert(setting) { "" } else { "x-" };
-    format!("{prefix}{setting}")
+/// The entry of a key that some policy may have.
+///
+/// # Errors
+/// The reason why no policy may have the key.
+pub fn usable_key(key: &str) -> Result<&'static Entry, &'static str> {
+    match support::find_policy_key(key) {
+        Some(Entry { support: Support::Refused(reason), .. }) => Err(reason),
+        Some(entry) => Ok(entry),
+        None if support::find(Subject::Queue, &format!("x-{key}")).is_some() => Err("not_by_policy"),
+        None => Err("unknown"),
+    }
 }
 
-const ALTERNATE: &str = "alternate-exchange";
-
-fn check(argument: &str, value: &Value) -> Result<(), BadArgument> {
-    match argument {
-        _ if is_inert(argument) || checks::ARGUMENTS.contains(&argument) => Ok(()),
-        // The dead-letter exchange may come from the queue's own arguments.
-        ALTERNATE | "x-dead-letter-routing-key" => queue::text(value, &Table::EMPTY),
-        "x-consumer-timeout" | "x-target-group-size" => queue::positive(value, &Table::EMPTY),
-        // Only a declaration can set these arguments.
-        "x-queue-type" | "x-max-priority" | "x-single-active-consumer" | queue::ORDER_BY_KEY => {
-            Err(BadArgument::Word("not_by_policy"))
-        }
-        _ => queue::check(argument, value),
-    }
+fn has_flag(argument: &str, flag: u8) -> bool {
+    support::find(Subject::Queue, argument).is_some_and(|entry| entry.is(flag))
 }
 
 /// The policy and the operator policy that apply to one object.
@@ -152,7 +131,11 @@ impl Applied<'_> {
 
     /// The effective arguments: `declared` merged with both policies.
     pub fn arguments(&self, declared: &Table) -> Table {
-        merged(declared, &self.settings())
+        let settings = self.settings();
+        let wins = |name: &[u8]| str::from_utf8(name).is_ok_and(|name| has_flag(name, POLICY_WINS));
+        let winners = settings.raw().filter(|field| wins(field.name));
+        let winners = winners.fold(TableWriter::new(), |writer, field| writer.raw(&field)).table();
+        merged(&winners, &merged(declared, &settings))
     }
 
     /// The merged definition of both policies, with keys as operators write them.
@@ -172,7 +155,7 @@ fn merged(first: &Table, second: &Table) -> Table {
         return if second.is_empty() { first.clone() } else { second.clone() };
     }
     let limit = |of: &Table, name: &str| {
-        let limit = of.get(name).filter(|_| LIMITS.contains(&name)).and_then(|value| value.as_integer());
+        let limit = of.get(name).filter(|_| has_flag(name, LOWEST)).and_then(|value| value.as_integer());
         // A negative limit means unlimited.
         limit.map(|limit| u64::try_from(limit).unwrap_or(u64::MAX))
     };
@@ -245,6 +228,12 @@ impl Policies {
         let applied = self.of_queue(name.as_bytes(), queue_type);
         let renewed = queue::made(&declared, queue_type, &applied, (settings.life, settings.auto_delete)).ok()?;
         (renewed != *settings).then_some(renewed)
+    }
+
+    /// The settings for a quorum queue that an earlier version has created without priorities or its delayed retry.
+    pub fn upgraded_queue(&self, name: &str, settings: &QueueSettings) -> Option<QueueSettings> {
+        let features = |of: &QueueSettings| (of.priority_max > 0, of.ledger.delayed_retry.is_some());
+        self.renewed_queue(name, settings).filter(|renewed| features(renewed) > features(settings))
     }
 
     /// A stream's settings under the current policies. Retention set with Kafka's tools stays where no policy applies.

@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Queue declarations: validates arguments, converts them to kernel settings, and compares them with an existing queue.
 //!
-//! Owns: the arguments of each queue type, and the order of validation: type, values, arguments of other types,
-//! properties. Unknown arguments are stored but never compared.
+//! Owns: the meaning of the arguments that `support.rs` lists, and the order of validation: type, values, arguments
+//! of other types, properties. Unknown arguments are stored but never compared.
 //!
 //! Source: RabbitMQ 4's recorded behaviour (`testdata/rabbitmq-4.0.5.txt`) and its public source.
 
 use super::policy::{Applied, Policies};
+use super::support::{self, Subject, UNCOMPARED};
 use crate::errors::{BadArgument, Compared, Object, QueueType, Refusal};
 use crate::wire::methods::QueueDeclare;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::api::command::TopicSettings;
 use kernel::api::queue::{DeadLetter, Lifetime, QueueSettings};
-use kernel::ledger::queue::{self, Overflow};
+use kernel::ledger::queue::{self, DelayedRetry, Overflow};
 use kernel::limits::overload;
 use model::ConnectionId;
 use model::base64;
@@ -26,68 +27,21 @@ pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 pub(super) const RETENTION_MS: &str = "x-retention-ms";
 pub(super) const ORDER_BY_KEY: &str = "x-order-by-key";
 pub(super) const OVERLOAD_WAIT_MS: &str = "x-overload-wait-ms";
+pub(super) const RETRY_TYPE: &str = "x-delayed-retry-type";
+pub(super) const RETRY_MIN: &str = "x-delayed-retry-min";
+pub(super) const RETRY_MAX: &str = "x-delayed-retry-max";
 /// Default delivery limit of a quorum queue.
 const DELIVERY_LIMIT: u32 = 20;
 /// Default acknowledgement timeout: RabbitMQ's 30 minutes.
 const CONSUMER_TIMEOUT_MS: u64 = 30 * 60 * 1000;
+/// A quorum queue's highest priority. Only a priority that a message has used takes memory.
+const QUORUM_PRIORITY_MAX: u8 = 31;
 
-const CLASSIC: u8 = 1;
-const QUORUM: u8 = 2;
-const STREAM: u8 = 4;
-
-type Check = fn(&Value, &Table) -> Result<(), BadArgument>;
-
-/// Each known argument: name, queue types, validator.
-static KNOWN: [(&str, u8, Check); 25] = [
-    ("x-expires", CLASSIC | QUORUM, expires),
-    ("x-message-ttl", CLASSIC | QUORUM, not_negative),
-    ("x-dead-letter-exchange", CLASSIC | QUORUM, text),
-    ("x-dead-letter-routing-key", CLASSIC | QUORUM, dead_letter_key),
-    ("x-dead-letter-strategy", QUORUM, |value, _| {
-        one_of(value, &["at-most-once", "at-least-once"], "invalid_dlx_strategy")
-    }),
-    ("x-max-length", CLASSIC | QUORUM, not_negative),
-    ("x-max-length-bytes", CLASSIC | QUORUM | STREAM, not_negative),
-    ("x-max-in-memory-length", QUORUM, not_negative),
-    ("x-max-in-memory-bytes", QUORUM, not_negative),
-    ("x-max-priority", CLASSIC, priority),
-    ("x-overflow", CLASSIC | QUORUM, |value, _| {
-        one_of(value, &["drop-head", "reject-publish", "reject-publish-dlx"], "invalid_overflow")
-    }),
-    ("x-queue-mode", CLASSIC, |value, _| one_of(value, &["default", "lazy"], "invalid_queue_mode")),
-    ("x-queue-version", CLASSIC, not_negative),
-    ("x-single-active-consumer", CLASSIC | QUORUM, boolean),
-    ("x-queue-type", CLASSIC | QUORUM | STREAM, text),
-    ("x-quorum-initial-group-size", QUORUM, positive),
-    ("x-delivery-limit", QUORUM, |value, _| integer(value).map(drop)),
-    ("x-max-age", STREAM, max_age),
-    ("x-stream-max-segment-size-bytes", STREAM, not_negative),
-    ("x-stream-filter-size-bytes", STREAM, not_negative),
-    ("x-initial-cluster-size", STREAM, positive),
-    ("x-queue-leader-locator", CLASSIC | QUORUM | STREAM, |value, _| {
-        one_of(value, &["client-local", "balanced", "random", "least-leaders"], "invalid_queue_locator_arg")
-    }),
-    ("x-queue-master-locator", CLASSIC, text),
-    (ORDER_BY_KEY, CLASSIC | QUORUM, order_by_key),
-    (OVERLOAD_WAIT_MS, CLASSIC | QUORUM | STREAM, milliseconds),
-];
-
-/// Validates one argument in isolation.
-///
-/// # Errors
-/// The value is invalid, or the argument is unknown.
-pub(super) fn check(argument: &str, value: &Value) -> Result<(), BadArgument> {
-    match KNOWN.iter().find(|(name, ..)| *name == argument) {
-        Some((_, _, check)) => check(value, &Table::EMPTY),
-        None => Err(BadArgument::Word("unknown")),
-    }
-}
-
-fn integer(value: &Value) -> Result<i64, BadArgument> {
+pub(super) fn integer(value: &Value) -> Result<i64, BadArgument> {
     value.as_integer().ok_or(BadArgument::Type { expected: "integer", got: value.type_name() })
 }
 
-fn not_negative(value: &Value, _: &Table) -> Result<(), BadArgument> {
+pub(super) fn not_negative(value: &Value, _: &Table) -> Result<(), BadArgument> {
     match integer(value)? {
         negative if negative < 0 => Err(BadArgument::Negative(negative)),
         _ => Ok(()),
@@ -97,10 +51,6 @@ fn not_negative(value: &Value, _: &Table) -> Result<(), BadArgument> {
 pub(crate) fn positive(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     not_negative(value, arguments)?;
     if integer(value)? == 0 { Err(BadArgument::Zero) } else { Ok(()) }
-}
-
-fn expires(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
-    positive(value, arguments)
 }
 
 /// A time that a topic's setting can hold too.
@@ -113,7 +63,7 @@ pub(crate) fn milliseconds(value: &Value, arguments: &Table) -> Result<(), BadAr
 }
 
 /// A record with a higher priority would overtake the earlier records of its key.
-fn order_by_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+pub(super) fn order_by_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     boolean(value, arguments)?;
     let has_priorities = arguments.get("x-max-priority").and_then(|max| max.as_integer()).is_some_and(|max| max > 0);
     match *value == Value::Bool(true) && has_priorities {
@@ -126,7 +76,7 @@ fn wait_ms(arguments: &Table) -> Option<u32> {
     u32::try_from(arguments.get(OVERLOAD_WAIT_MS)?.as_integer()?).ok()
 }
 
-fn priority(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+pub(super) fn priority(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     not_negative(value, arguments)?;
     match integer(value)? {
         above if above > 255 => Err(BadArgument::AboveMax(above)),
@@ -141,20 +91,20 @@ pub(super) fn text(value: &Value, _: &Table) -> Result<(), BadArgument> {
     }
 }
 
-fn boolean(value: &Value, _: &Table) -> Result<(), BadArgument> {
+pub(super) fn boolean(value: &Value, _: &Table) -> Result<(), BadArgument> {
     match value {
         Value::Bool(_) => Ok(()),
         other => Err(BadArgument::Unacceptable { got: other.type_name() }),
     }
 }
 
-fn one_of(value: &Value, known: &[&str], word: &'static str) -> Result<(), BadArgument> {
+pub(super) fn one_of(value: &Value, known: &[&str], word: &'static str) -> Result<(), BadArgument> {
     text(value, &Table::EMPTY)?;
     let Value::String(value) = value else { return Ok(()) };
     if known.iter().any(|known| known.as_bytes() == value) { Ok(()) } else { Err(BadArgument::Word(word)) }
 }
 
-fn dead_letter_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+pub(super) fn dead_letter_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     text(value, arguments)?;
     match arguments.get("x-dead-letter-exchange") {
         None => Err(BadArgument::Word("routing_key_but_no_dlx_defined")),
@@ -162,7 +112,7 @@ fn dead_letter_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> 
     }
 }
 
-fn max_age(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+pub(super) fn max_age(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     text(value, arguments)?;
     match value {
         Value::String(age) if age_ms(age).is_none() => Err(BadArgument::Word("invalid_max_age")),
@@ -187,12 +137,8 @@ pub fn age_ms(age: &[u8]) -> Option<u64> {
     Some(count.saturating_mul(unit_s * 1000))
 }
 
-fn bit(queue_type: QueueType) -> u8 {
-    match queue_type {
-        QueueType::Classic => CLASSIC,
-        QueueType::Quorum => QUORUM,
-        QueueType::Stream => STREAM,
-    }
+fn known(argument: &[u8]) -> Option<&'static support::Entry> {
+    support::find(Subject::Queue, str::from_utf8(argument).ok()?)
 }
 
 /// The requested queue type.
@@ -246,18 +192,19 @@ pub fn settings(
     }
     let queue_type = queue_type(arguments).map_err(|why| wrong("x-queue-type", why))?;
     if !arguments.is_empty() {
-        let is_own = |types: u8| types & bit(queue_type) != 0;
-        for (argument, _, check) in KNOWN.iter().filter(|(_, types, _)| is_own(*types)) {
-            if let Some(value) = arguments.get(argument) {
-                check(&value, arguments).map_err(|why| wrong(argument, why))?;
+        for entry in support::arguments(Subject::Queue).filter(|entry| entry.queue_types.contains(&queue_type)) {
+            if let Some(value) = arguments.get(entry.name) {
+                (entry.check)(&value, arguments).map_err(|why| wrong(entry.name, why))?;
             }
         }
-        for field in arguments.raw() {
-            let known = KNOWN.iter().find(|(name, ..)| name.as_bytes() == field.name);
-            if let Some((argument, types, _)) = known
-                && !is_own(*types)
-            {
-                return Err(Refusal::ArgumentOfOtherType { argument, queue: Box::new(queue.clone()), queue_type });
+        // RabbitMQ 4.0 accepts the uncompared arguments for every type.
+        for entry in arguments.raw().filter_map(|field| known(field.name)).filter(|entry| !entry.is(UNCOMPARED)) {
+            if !entry.queue_types.contains(&queue_type) {
+                return Err(Refusal::ArgumentOfOtherType {
+                    argument: entry.name,
+                    queue: Box::new(queue.clone()),
+                    queue_type,
+                });
             }
         }
     }
@@ -324,11 +271,18 @@ pub(super) fn made(
         },
         _ => Overflow::DropHead,
     };
+    // An earlier version has stored this argument without a check.
+    let order_by_key =
+        arguments.get(ORDER_BY_KEY) == Some(Value::Bool(true)) && number("x-max-priority").unwrap_or(0) == 0;
+    let priority_max = match is_quorum && !order_by_key {
+        true => QUORUM_PRIORITY_MAX,
+        false => number("x-max-priority").and_then(|max| u8::try_from(max).ok()).unwrap_or(0),
+    };
     Ok(QueueSettings {
         life,
         auto_delete,
         unused_ms_max: number("x-expires"),
-        priority_max: number("x-max-priority").and_then(|max| u8::try_from(max).ok()).unwrap_or(0),
+        priority_max,
         consumers_only: is_quorum && single_active,
         ledger: Arc::new(queue::Settings {
             ttl_ms: number("x-message-ttl").into_iter().chain(number(RETENTION_MS)).min(),
@@ -342,14 +296,27 @@ pub(super) fn made(
             single_active,
             takes_over: is_quorum,
             lease_ms_max: Some(number("x-consumer-timeout").unwrap_or(CONSUMER_TIMEOUT_MS)),
-            // An earlier version has stored this argument without a check.
-            order_by_key: arguments.get(ORDER_BY_KEY) == Some(Value::Bool(true))
-                && number("x-max-priority").unwrap_or(0) == 0,
+            order_by_key,
             overload_wait_ms: wait_ms(&arguments),
+            delayed_retry: delayed_retry(&arguments).filter(|_| is_quorum),
         }),
         dead_letter,
         stored: declared.detached().into_bytes(),
     })
+}
+
+/// As in `rabbit_quorum_queue:get_delayed_retry_config`, a type without a minimum delays nothing.
+fn delayed_retry(arguments: &Table) -> Option<DelayedRetry> {
+    let Value::String(kind) = arguments.get(RETRY_TYPE)? else { return None };
+    let (after_failure, after_return) = match &kind[..] {
+        b"all" => (true, true),
+        b"failed" => (true, false),
+        b"returned" => (false, true),
+        _ => return None,
+    };
+    let ms = |name: &str| u64::try_from(arguments.get(name)?.as_integer()?).ok().filter(|ms| *ms > 0);
+    let min_ms = ms(RETRY_MIN)?;
+    Some(DelayedRetry { after_failure, after_return, min_ms, max_ms: ms(RETRY_MAX).unwrap_or(min_ms) })
 }
 
 /// A stream's retention. `None` means unlimited.
@@ -399,7 +366,7 @@ const DECLARED_WAIT: &str = "declared.overload.wait.ms";
 const ARGUMENTS: &str = "declared.arguments";
 
 fn log_settings(arguments: &Table, applied: &Applied<'_>) -> TopicSettings {
-    let known = arguments.raw().filter(|field| KNOWN.iter().any(|(name, ..)| name.as_bytes() == field.name));
+    let known = arguments.raw().filter(|field| known(field.name).is_some());
     let known = known.fold(TableWriter::new(), |writer, field| writer.raw(&field)).table();
     let mut stored: Vec<(Arc<str>, Arc<str>)> = vec![("max.message.bytes".into(), BATCH_BYTES_MAX.to_string().into())];
     // Every stream has the argument `x-queue-type`.
@@ -559,8 +526,9 @@ pub fn compare(
         return Ok(());
     }
     // Compare the type first, and ignore the arguments of other types.
-    let own = KNOWN.iter().filter(|(_, types, _)| types & bit(current_type) != 0);
-    let names = std::iter::once("x-queue-type").chain(own.map(|(name, ..)| *name));
+    let own = support::arguments(Subject::Queue)
+        .filter(|entry| entry.queue_types.contains(&current_type) && !entry.is(UNCOMPARED));
+    let names = std::iter::once("x-queue-type").chain(own.map(|entry| entry.name));
     for argument in names {
         if let Some((received, current)) = differs(received.get(argument), current.get(argument)) {
             return Err(Refusal::Inequivalent { argument, object: object(), received, current });

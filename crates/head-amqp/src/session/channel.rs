@@ -321,7 +321,8 @@ impl Channel {
             Method::BasicCancel(cancel) => self.cancel(cx, cancel),
             Method::BasicAck(ack) => self.settle(cx, Settlement::Ack, ack.delivery_tag, ack.multiple)?,
             Method::BasicReject(reject) => {
-                self.settle(cx, Settlement::rejected(reject.requeue), reject.delivery_tag, false)?;
+                let settlement = if reject.requeue { Settlement::Retry } else { Settlement::Discard };
+                self.settle(cx, settlement, reject.delivery_tag, false)?;
             }
             Method::BasicNack(nack) => {
                 self.settle(cx, Settlement::rejected(nack.requeue), nack.delivery_tag, nack.multiple)?;

@@ -77,7 +77,10 @@ pub struct Delivery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
     Ack,
+    /// Requeue the message without reporting a failure, as `basic.nack` and `basic.recover` do.
     Requeue,
+    /// Requeue the message after a failed attempt, as `basic.reject` does.
+    Retry,
     /// Drop or dead-letter the message.
     Discard,
 }

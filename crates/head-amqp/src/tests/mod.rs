@@ -9,5 +9,6 @@ mod lines;
 mod records;
 mod session;
 mod session_script;
+mod support;
 mod tables;
 mod test_kernel;

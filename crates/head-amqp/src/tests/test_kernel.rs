@@ -164,7 +164,7 @@ impl TestKernel {
         self.shards.catalog.by_name(&KAFKA_CLIENT, name).cloned()
     }
 
-    fn call(&mut self, command: Command) -> Reply {
+    pub fn call(&mut self, command: Command) -> Reply {
         self.shards.call(self.now, ShardId::META, &KAFKA_CLIENT, command)
     }
 

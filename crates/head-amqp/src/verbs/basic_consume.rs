@@ -10,9 +10,11 @@ use super::names::Names;
 use crate::errors::{BadArgument, ErrorContext, Refusal};
 use crate::map;
 use crate::map::queue::REPLY_TO;
+use crate::map::support::{self, Subject};
 use crate::session::prefetch::Shared;
 use crate::wire::methods::{BasicConsume, QueueDeclare};
 use crate::wire::{ShortString, Table};
+use contract::support::Support;
 use kernel::Command;
 use kernel::api::queue::{Consume, DeclareQueue, Pool};
 use kernel::ledger::queue::{Batching, ConsumerId};
@@ -58,6 +60,14 @@ pub fn start(
         consume.queue = queue;
     }
     consume.queue = names.queue(&consume.queue)?;
+    for entry in support::arguments(Subject::Consumer) {
+        if let Support::Refused(reason) = entry.support
+            && consume.arguments.get(entry.name).is_some()
+        {
+            let queue = cx.about_queue(&consume.queue).queue();
+            return Err(Refusal::Argument { argument: entry.name, queue, why: BadArgument::Word(reason) });
+        }
+    }
     let priority = match consume.arguments.get("x-priority") {
         None => 0,
         Some(value) => {

@@ -14,7 +14,7 @@ use crate::map::queue::{DeclaredSettings, REPLY_TO};
 use crate::wire::methods::{QueueDeclare, QueueDeclareOk};
 use kernel::api::command::{DeclareTopic, TopicSettings};
 use kernel::api::error::DeclareError;
-use kernel::api::queue::{DeclareQueue, Lifetime, QueueError};
+use kernel::api::queue::{Alter, DeclareQueue, Lifetime, QueueError};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 
@@ -139,7 +139,26 @@ impl Running for Declaring {
             message_count: count(declared.ready),
             consumer_count: count(declared.consumers),
         };
+        let name = &declared.object.name;
+        if declared.existed
+            && !declare.passive
+            && let Some(upgraded) = cx.policies.upgraded_queue(name, settings)
+        {
+            let alter = Alter { name: name.clone(), seen: settings.clone(), settings: Arc::new(upgraded) };
+            return Ok(Finished::Asked(Command::AlterQueue(alter), Box::new(Upgrading(answer))));
+        }
         Ok(Finished::Answer(answer.into()))
+    }
+}
+
+/// Holds the answer while a queue of an earlier version gets its new settings.
+#[derive(Debug)]
+struct Upgrading(QueueDeclareOk);
+
+impl Running for Upgrading {
+    /// The declaration itself has succeeded, so a full disk must not fail it. The next declaration tries again.
+    fn finish(self: Box<Self>, _: &mut Cx<'_>, _: Reply) -> Result<Finished, Refusal> {
+        Ok(Finished::Answer(self.0.into()))
     }
 }
 

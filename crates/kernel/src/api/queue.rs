@@ -463,6 +463,8 @@ pub enum SettleAction {
     Reject,
     /// Removes a record that the head cannot pass on, and counts the drop. Also for deliveries without acknowledgement.
     Drop(DropReason),
+    /// Like `Release`, but the consumer reports no failure. Nobody sends this before format 5.
+    Return,
 }
 
 /// Advances two-step acknowledgements. Between the steps a record is *received*: never delivered again, but unsettled.

@@ -14,10 +14,12 @@ pub use crate::limits::backpressure::{RETRY_MS, WAIT};
 
 use crate::api::command::{ACK_SETTING, Ack, Command, Condition, Publish, TopicSettings};
 use crate::api::error::{CoordinatorError, PublishError};
-use crate::api::queue::{Alter, Credit, DeclareQueue, Promise, QueueError, Route};
+use crate::api::queue::{Alter, Credit, DeclareExchange, DeclareQueue, Promise, QueueError, Route};
 use crate::api::reply::Reply;
 use crate::limits::backpressure::Refusal;
+use crate::routing::{HashOf, Kind};
 use model::batch::{self, NewRecord};
+use model::format::Format;
 use std::sync::Arc;
 
 /// The answer to a [`Probe`] whose publish waits without a limit.
@@ -118,16 +120,19 @@ pub fn newer_setting(stored: &[(Arc<str>, Arc<str>)]) -> Option<&'static str> {
     if Ack::of(stored) == Ack::Written { Some(ACK_SETTING) } else { wait_ms(stored).map(|_| WAIT) }
 }
 
-/// Names the feature of format 4 that a command asks for: a wait, early replies, order by key, or batches.
+/// Names a feature of a newer format that a command asks for, such as a wait or order by key, and that format.
 ///
 /// The sender must refuse such a command before that format, because an older node cannot decode the command.
-pub fn newer_feature(command: &Command) -> Option<&'static str> {
+pub fn newer_feature(command: &Command) -> Option<(Format, &'static str)> {
     match command {
         Command::DeclareQueue(DeclareQueue { settings: Some(settings), .. })
         | Command::AlterQueue(Alter { settings, .. }) => settings.ledger.newer_feature(),
-        Command::DeclareTopic(declare) => newer_setting(&declare.settings.stored),
-        Command::AlterTopic(alter) => newer_setting(&alter.settings.stored),
-        Command::Credit(Credit::Batches { .. }) => Some("delivery in batches"),
+        Command::DeclareTopic(declare) => newer_setting(&declare.settings.stored).map(|name| (Format::V4, name)),
+        Command::AlterTopic(alter) => newer_setting(&alter.settings.stored).map(|name| (Format::V4, name)),
+        Command::Credit(Credit::Batches { .. }) => Some((Format::V4, "delivery in batches")),
+        Command::DeclareExchange(DeclareExchange { settings: Some(settings), .. }) => {
+            (settings.kind == Kind::Hash(HashOf::UnweightedKey)).then_some((Format::V5, "hashing without weights"))
+        }
         _ => None,
     }
 }

@@ -56,7 +56,7 @@ impl BindingTable {
             Kind::Fanout => Table::Fanout(Members::default()),
             Kind::Pattern => Table::Pattern(Trie::default()),
             Kind::Headers => Table::Headers(HeaderTable::default()),
-            Kind::Hash(_) => Table::Hash(HashTable::default()),
+            Kind::Hash(ref of) => Table::Hash(HashTable::new(of)),
         };
         BindingTable {
             name,
@@ -155,7 +155,10 @@ impl BindingTable {
 
     /// True if routing depends only on a message's keys.
     pub(super) fn by_key_alone(&self) -> bool {
-        matches!(self.kind, Kind::Direct | Kind::Fanout | Kind::Pattern | Kind::Hash(HashOf::Key))
+        matches!(
+            self.kind,
+            Kind::Direct | Kind::Fanout | Kind::Pattern | Kind::Hash(HashOf::Key | HashOf::UnweightedKey)
+        )
     }
 
     /// Visits the destination of each matching binding, possibly more than once. The result may be incomplete if

@@ -11,7 +11,7 @@
 //!
 //! The hash is defined here, so no library update can change it.
 
-use crate::routing::{Binding, Destination};
+use crate::routing::{Binding, Destination, HashOf};
 use model::partitioner::stable_hash;
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ pub(super) struct HashTable {
     bindings: RedBlackTreeMapSync<u64, Arc<Binding>>,
     /// The exclusive end bucket of each binding, ascending.
     ends: Arc<[(u64, Destination)]>,
+    is_unweighted: bool,
 }
 
 /// Parses the weight from a binding's key.
@@ -37,6 +38,10 @@ pub(super) fn weight(key: &[u8]) -> Option<u32> {
 }
 
 impl HashTable {
+    pub(super) fn new(of: &HashOf) -> HashTable {
+        HashTable { is_unweighted: *of == HashOf::UnweightedKey, ..HashTable::default() }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.bindings.size()
     }
@@ -54,7 +59,7 @@ impl HashTable {
     fn share_out(&mut self) {
         let mut end = 0;
         let ends = self.bindings.values().map(|binding| {
-            end += u64::from(weight(&binding.key).unwrap_or(0));
+            end += if self.is_unweighted { 1 } else { u64::from(weight(&binding.key).unwrap_or(0)) };
             (end, binding.destination)
         });
         self.ends = ends.collect();

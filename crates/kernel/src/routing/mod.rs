@@ -102,13 +102,15 @@ pub enum HashOf {
     MessageId,
     CorrelationId,
     Timestamp,
+    /// The first routing key, and every binding has the weight 1, whatever its key. Needs format 5.
+    UnweightedKey,
 }
 
 impl HashOf {
     /// A missing field counts as empty, so all messages without it go to the same destination.
     fn value<'a>(&self, message: &Message<'a>) -> Cow<'a, [u8]> {
         let value = match self {
-            HashOf::Key => message.keys.first().copied(),
+            HashOf::Key | HashOf::UnweightedKey => message.keys.first().copied(),
             HashOf::Header(name) => {
                 let mut named = message.headers.iter().rev().filter(|(known, _)| **known == **name);
                 return Cow::Owned(named.next().map_or(Vec::new(), |(_, value)| value.as_bytes()));
@@ -442,7 +444,7 @@ impl Router {
             Kind::Headers if arguments.asked.len() > PAIRS_MAX => {
                 return Err(BindError::TooManyHeaders { max: PAIRS_MAX });
             }
-            Kind::Hash(_) if hash::weight(key).is_none() => {
+            Kind::Hash(ref of) if *of != HashOf::UnweightedKey && hash::weight(key).is_none() => {
                 return Err(BindError::NotAWeight { max: hash::WEIGHT_MAX });
             }
             _ => {}

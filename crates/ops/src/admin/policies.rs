@@ -128,6 +128,9 @@ impl Admin {
         if new.definition.contains_key("overload-wait-ms") {
             self.require_format(model::format::Format::V4, "a wait under overload")?;
         }
+        if new.definition.keys().any(|key| key.starts_with("delayed-retry-")) {
+            self.require_format(model::format::Format::V5, "a delayed retry")?;
+        }
         let value = dialect.encode_policy(&new.named(namespace, kind, name))?;
         let key = dialect.policy_key(kind, name);
         let prefixes = [PolicyKind::Regular, PolicyKind::Operator].map(|kind| dialect.policy_key(kind, ""));

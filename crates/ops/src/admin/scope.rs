@@ -87,9 +87,10 @@ impl Scope {
     /// # Errors
     /// `Unavailable` if a shard does not reply in time.
     pub async fn ask_shards(&self, commands: Vec<(ShardId, Command)>) -> Result<Vec<Reply>> {
-        if let Some(feature) = commands.iter().find_map(|(_, command)| kernel::limits::overload::newer_feature(command))
+        for (format, feature) in
+            commands.iter().filter_map(|(_, command)| kernel::limits::overload::newer_feature(command))
         {
-            self.host.catalog().format().require(model::format::Format::V4, feature).map_err(AdminError::conflict)?;
+            self.host.catalog().format().require(format, feature).map_err(AdminError::conflict)?;
         }
         let mut replies = Vec::with_capacity(commands.len());
         for chunk in commands.chunks(LINK_COMMANDS_MAX) {

@@ -13,7 +13,8 @@
 //!           16 single active, 32 takes over, 64 overflow dead-letters the rejected record,
 //!           128 has the settings of format 4)
 //!           | ttl ms opt | records max opt | bytes max opt | failures max opt | lease ms max opt
-//!           | [flags u8 (1 order by key) | overload wait ms opt]
+//!           | [flags u8 (1 order by key, 2 has the delayed retry of format 5) | overload wait ms opt
+//!              | [flags u8 (1 after a failure, 2 after a return) | min ms varint | max ms varint]]
 //!
 //! outcomes, as entries (object = queue, flags = lane):
 //! kind         aux                    payload
@@ -27,7 +28,7 @@
 use crate::api::queue::{DeadLetter, Lifetime, Queue, QueueSettings};
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
-use crate::ledger::queue::{Outcome, Overflow, Settings, SettleReason};
+use crate::ledger::queue::{DelayedRetry, Outcome, Overflow, Settings, SettleReason};
 use bytes::Bytes;
 use model::varint::write_u64;
 use model::{NamespaceId, PartitionId};
@@ -136,6 +137,7 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         lease_ms_max,
         order_by_key,
         overload_wait_ms,
+        delayed_retry,
     } = *settings;
     let is_newer = settings.newer_feature().is_some();
     let rejects = overflow != Overflow::DropHead;
@@ -147,8 +149,13 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         put_optional_u64(out, limit);
     }
     if is_newer {
-        put_flags(out, &[order_by_key]);
+        put_flags(out, &[order_by_key, delayed_retry.is_some()]);
         put_optional_u64(out, overload_wait_ms.map(u64::from));
+    }
+    if let Some(DelayedRetry { after_failure, after_return, min_ms, max_ms }) = delayed_retry {
+        put_flags(out, &[after_failure, after_return]);
+        write_u64(out, min_ms);
+        write_u64(out, max_ms);
     }
 }
 
@@ -157,9 +164,13 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
     let [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused, is_newer] =
         flags;
     let [ttl_ms, records_max, bytes_max, failures_max, lease_ms_max] = std::array::from_fn(|_| fields.optional_u64());
-    let ([order_by_key], wait_ms) =
-        if is_newer { (read_flags(fields), fields.optional_u64()) } else { ([false], None) };
-    fields.require(is_newer == (order_by_key || wait_ms.is_some()));
+    let ([order_by_key, has_retry], wait_ms) =
+        if is_newer { (read_flags(fields), fields.optional_u64()) } else { ([false; 2], None) };
+    let delayed_retry = has_retry.then(|| {
+        let [after_failure, after_return] = read_flags(fields);
+        DelayedRetry { after_failure, after_return, min_ms: fields.varint(), max_ms: fields.varint() }
+    });
+    fields.require(is_newer == (order_by_key || has_retry || wait_ms.is_some()));
     fields.require([failures_max, wait_ms].into_iter().flatten().all(|value| u32::try_from(value).is_ok()));
     Settings {
         ttl_ms,
@@ -179,6 +190,7 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
         lease_ms_max,
         order_by_key,
         overload_wait_ms: wait_ms.map(|ms| ms as u32),
+        delayed_retry,
     }
 }
 
@@ -268,8 +280,10 @@ mod tests {
             takes_over: true,
             order_by_key: true,
             overload_wait_ms: Some(0),
+            delayed_retry: Some(DelayedRetry { after_failure: true, after_return: false, min_ms: 1, max_ms: 300 }),
             ..Settings::default()
         };
+        assert_eq!(borsh::from_slice::<Settings>(&borsh::to_vec(&ledger).unwrap()).unwrap(), ledger);
         let dead_letter = DeadLetter { topic: "dead".into(), key: Some(b"key".as_slice().into()) };
         for dead_letter in [None, Some(DeadLetter { key: None, ..dead_letter.clone() }), Some(dead_letter)] {
             let settings = QueueSettings {

@@ -11,7 +11,8 @@
 //!                       32 has checks)
 //!           | [alternate text] | [owner text]
 //!           | kind u8 (0 direct, 1 fanout, 2 pattern, 3 headers, 4 hash)
-//!           | [hash of u8 (0 key, 1 header, 2 message id, 3 correlation id, 4 timestamp) | [header bytes]]
+//!           | [hash of u8 (0 key, 1 header, 2 message id, 3 correlation id, 4 timestamp,
+//!                          5 key without weights, from format 5 on) | [header bytes]]
 //!           | stored bytes | [checks varint, each { filter text | check as in `topic.rs` }]
 //! binding:  number u64 | source 16 B | destination u8 (0 queue, 1 topic), then id u64 or 16 B | key bytes
 //!           | stored bytes | match u8 (0 all, 1 any), pairs varint, each { bytes } | user name text, or empty
@@ -78,6 +79,7 @@ pub(crate) fn put_exchange(out: &mut Vec<u8>, namespace: NamespaceId, exchange: 
                 HashOf::MessageId => out.push(2),
                 HashOf::CorrelationId => out.push(3),
                 HashOf::Timestamp => out.push(4),
+                HashOf::UnweightedKey => out.push(5),
             }
         }
     }
@@ -111,6 +113,7 @@ pub(crate) fn read_exchange(fields: &mut Fields<'_>) -> (NamespaceId, Exchange) 
                 1 => HashOf::Header(Arc::from(&*read_bytes(fields))),
                 2 => HashOf::MessageId,
                 3 => HashOf::CorrelationId,
+                5 => HashOf::UnweightedKey,
                 of => {
                     fields.require(of == 4);
                     HashOf::Timestamp
@@ -217,6 +220,7 @@ pub(crate) mod tests {
             HashOf::MessageId,
             HashOf::CorrelationId,
             HashOf::Timestamp,
+            HashOf::UnweightedKey,
         ];
         let kinds = [Kind::Direct, Kind::Fanout, Kind::Pattern, Kind::Headers];
         let kinds = kinds.into_iter().chain(of.map(Kind::Hash)).enumerate();

@@ -36,6 +36,7 @@ use crate::ledger::queue::consumers::{Attach, AttachError, ConsumerId, Consumers
 use crate::ledger::queue::lane::{Lease, LeaseOwner, PriorityLane};
 use crate::ledger::queue::outcome::{Outcome, SettleReason, push_settled};
 use borsh::{BorshDeserialize, BorshSerialize};
+use model::format::Format;
 use model::{ConnectionId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -64,6 +65,17 @@ pub enum Overflow {
     RejectToDeadLetters,
 }
 
+/// Delays a requeued record by `min_ms` for each of its failures, but at least by `min_ms` and at most by `max_ms`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct DelayedRetry {
+    /// Delay a record whose delivery has failed.
+    pub after_failure: bool,
+    /// Delay a record that its consumer has returned without a failure.
+    pub after_return: bool,
+    pub min_ms: u64,
+    pub max_ms: u64,
+}
+
 /// A queue's delivery rules. Equal settings are shared, and they may change while the queue holds records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -90,12 +102,20 @@ pub struct Settings {
     pub order_by_key: bool,
     /// The longest wait of a publish under overload (`limits/overload.rs`). `None` is unlimited.
     pub overload_wait_ms: Option<u32>,
+    /// Only a queue with this setting tells a returned record from a failed one ([`Ledger::requeue`]).
+    pub delayed_retry: Option<DelayedRetry>,
 }
 
 impl Settings {
-    /// Names a setting that needs format 4.
-    pub fn newer_feature(&self) -> Option<&'static str> {
-        if self.order_by_key { Some("order by key") } else { self.overload_wait_ms.map(|_| "a wait under overload") }
+    /// Names the setting that needs the newest format, unless format 3 has all settings.
+    pub fn newer_feature(&self) -> Option<(Format, &'static str)> {
+        if self.delayed_retry.is_some() {
+            Some((Format::V5, "a delayed retry"))
+        } else if self.order_by_key {
+            Some((Format::V4, "order by key"))
+        } else {
+            self.overload_wait_ms.map(|_| (Format::V4, "a wait under overload"))
+        }
     }
 }
 
@@ -115,17 +135,21 @@ impl BorshSerialize for Settings {
             lease_ms_max,
             order_by_key,
             overload_wait_ms,
+            delayed_retry,
         } = self;
-        extension::write(self.newer_feature().map(|_| (order_by_key, overload_wait_ms)), writer)?;
+        // Without a delayed retry, these flags are the boolean that a node with format 4 reads.
+        let flags = u8::from(*order_by_key) | u8::from(delayed_retry.is_some()) << 1;
+        extension::write(self.newer_feature().map(|_| (flags, overload_wait_ms)), writer)?;
         (ttl_ms, records_max, bytes_max, overflow, counts_failures, failures_max).serialize(writer)?;
-        (gone_counts, has_dead_letters, single_active, takes_over, lease_ms_max).serialize(writer)
+        (gone_counts, has_dead_letters, single_active, takes_over, lease_ms_max).serialize(writer)?;
+        delayed_retry.iter().try_for_each(|retry| retry.serialize(writer))
     }
 }
 
 impl BorshDeserialize for Settings {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Settings> {
-        let (newer, ttl_ms) = extension::read::<(bool, Option<u32>), u64>(reader)?;
-        let (order_by_key, overload_wait_ms) = newer.unwrap_or_default();
+        let (newer, ttl_ms) = extension::read::<(u8, Option<u32>), u64>(reader)?;
+        let (flags, overload_wait_ms) = newer.unwrap_or_default();
         let settings = Settings {
             ttl_ms,
             records_max: BorshDeserialize::deserialize_reader(reader)?,
@@ -138,11 +162,12 @@ impl BorshDeserialize for Settings {
             single_active: BorshDeserialize::deserialize_reader(reader)?,
             takes_over: BorshDeserialize::deserialize_reader(reader)?,
             lease_ms_max: BorshDeserialize::deserialize_reader(reader)?,
-            order_by_key,
+            order_by_key: flags & 1 != 0,
             overload_wait_ms,
+            delayed_retry: (flags & 2 != 0).then(|| DelayedRetry::deserialize_reader(reader)).transpose()?,
         };
         // Each value has one encoding.
-        if newer.is_some() == settings.newer_feature().is_some() {
+        if flags < 4 && newer.is_some() == settings.newer_feature().is_some() {
             Ok(settings)
         } else {
             Err(io::ErrorKind::InvalidData.into())
@@ -622,14 +647,14 @@ impl Ledger {
     }
 
     /// Handles a disconnect: removes the connection's consumers and requeues its leases at their original positions.
-    pub fn gone(&mut self, connection: ConnectionId, out: &mut Vec<Outcome>) {
+    pub fn gone(&mut self, now: Now, connection: ConnectionId, out: &mut Vec<Outcome>) {
         let Some(busy) = &mut self.busy else { return };
         for consumer in busy.consumers.of(connection) {
             busy.consumers.detach(consumer);
         }
         if busy.connections.contains_key(&connection) {
-            let release = Release { counts: self.settings.gone_counts, due_ms: None };
             for handle in self.held_by(connection) {
+                let release = self.release_of(now, handle, self.settings.gone_counts);
                 self.release_lease(handle, release, out);
             }
         }
@@ -1019,6 +1044,29 @@ impl Ledger {
         self.release_lease(handle, release, out);
         self.shrink_if_idle();
         Ok(())
+    }
+
+    /// Requeues a leased record by the queue's own rules. Without a delayed retry, a return counts as a failure too,
+    /// because only the delivery limit would end a loop of immediate redeliveries.
+    pub fn requeue(
+        &mut self,
+        now: Now,
+        handle: Handle,
+        has_failed: bool,
+        out: &mut Vec<Outcome>,
+    ) -> Result<(), SettleError> {
+        let counts = has_failed || self.settings.delayed_retry.is_none();
+        self.release(handle, self.release_of(now, handle, counts), out)
+    }
+
+    fn release_of(&self, now: Now, handle: Handle, counts: bool) -> Release {
+        let applies = |retry: &DelayedRetry| if counts { retry.after_failure } else { retry.after_return };
+        let due_ms = self.settings.delayed_retry.filter(applies).map(|retry| {
+            let earlier = self.lane(handle.lane).and_then(|lane| lane.busy.as_ref()?.failed.get(&handle.key));
+            let failures = u64::from(earlier.copied().unwrap_or(0)) + u64::from(counts);
+            now.wall_ms.saturating_add(retry.min_ms.saturating_mul(failures.max(1)).min(retry.max_ms))
+        });
+        Release { counts, due_ms }
     }
 
     fn release_lease(&mut self, handle: Handle, release: Release, out: &mut Vec<Outcome>) {

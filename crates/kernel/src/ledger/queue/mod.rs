@@ -24,8 +24,8 @@ mod tests;
 pub use arranged::{BATCH_BYTES_MAX, Batching, SharedCredit};
 pub use consumers::{Attach, AttachError, ConsumerId, available_bytes};
 pub use ledger::{
-    Depth, Grant, Handle, Ledger, Meta, Overflow, RecordLookup, Records, Release, Settings, SettleError, Starving,
-    Step, Taken, TtlExtension,
+    DelayedRetry, Depth, Grant, Handle, Ledger, Meta, Overflow, RecordLookup, Records, Release, Settings, SettleError,
+    Starving, Step, Taken, TtlExtension,
 };
 pub use outcome::{Outcome, SettleReason};
 pub use peek::{RecordState, RecordStatus};

@@ -59,7 +59,6 @@ use deliver::dead_letters::DeadLetterBacklog;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
-use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId};
 use publish::delays::{Intervals, ShortDelays};
@@ -231,7 +230,7 @@ impl QueueOps<'_> {
             Command::Take { queue, no_ack } => self.take(now, ctx, request_id, &queue, no_ack),
             Command::Browse(browse) => self.browse(now, ctx, request_id, &browse),
             Command::Peek(peek) => self.peek(now, ctx, request_id, &peek),
-            Command::Settle(settle) => self.settle_leases(ctx, &settle),
+            Command::Settle(settle) => self.settle_leases(now, ctx, &settle),
             Command::DescribeQueues(query) => self.describe_queues(now, ctx, request_id, &query),
             Command::Handshake(handshake) => {
                 let received = self.handshake(ctx, &handshake);
@@ -474,7 +473,8 @@ impl QueueOps<'_> {
         }
         // Never store a setting that the configured storage format lacks. The command's sender checks this first and
         // gives its client a helpful error, so a plain `Unsupported` is enough here.
-        let is_too_new = settings.ledger.newer_feature().is_some() && !self.journal.config().format.allows(Format::V4);
+        let is_too_new =
+            settings.ledger.newer_feature().is_some_and(|(format, _)| !self.journal.config().format.allows(format));
         if is_too_new { Err(QueueError::Unsupported) } else { Ok(()) }
     }
 

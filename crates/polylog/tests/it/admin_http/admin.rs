@@ -361,6 +361,25 @@ fn a_binding_has_rabbitmqs_properties_key_and_is_found_with_either_encoding() {
 }
 
 #[test]
+fn an_import_names_the_policy_keys_that_it_skips_and_goes_on() {
+    let broker = Broker::start();
+    let definition = json!({ "delayed-retry-type": "all", "delayed-retry-min": 5000, "shards-per-node": 2 });
+    let document = json!({
+        "policies": [{ "vhost": "/", "name": "p", "pattern": "", "definition": definition }],
+        "exchanges": [
+            { "vhost": "/", "name": "dice", "type": "x-local-random" },
+            { "vhost": "/", "name": "spread", "type": "x-modulus-hash" },
+        ],
+    });
+    let skipped = broker.ok(&format!("POST /v1/definitions {document}"))["skipped"].to_string();
+    assert!(skipped.contains("no sharding plugin") && skipped.contains("no random routing"), "{skipped}");
+    let kept = json!({ "delayed-retry-type": "all", "delayed-retry-min": 5000 });
+    assert_eq!(broker.ok("GET /api/policies/%2F/p")["definition"], kept);
+    assert_eq!(broker.ok("GET /api/exchanges/%2F/spread")["type"], "x-modulus-hash");
+    assert!(broker.ok("GET /api/feature-flags").to_string().contains("stream_queue"));
+}
+
+#[test]
 fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
     let source = Broker::start();
     let target = Broker::start();

@@ -7,12 +7,13 @@
 //! Owns: the document's layout and the order of an import. `/v1/definitions` serves the same document.
 
 use super::body::{Body, missing};
-use super::overview::EXCHANGE_TYPES;
 use super::parameters::{self, OPERATOR_POLICY, VHOST_LIMITS};
 use super::request::{Answer, Request, done, merged, not_found};
 use super::{bindings, exchanges, limits, links, permissions, policies, queues, users, vhosts};
 use crate::answer;
 use crate::heads::kinds::section;
+use contract::support::Support;
+use head_amqp::support::{self, Subject};
 use ops::admin::bindings::{Binding, DestinationKind, Ends, NewBinding};
 use ops::admin::definitions::{ApplyDefinitions, MARK};
 use ops::admin::dialect::OWNER_FIELD;
@@ -21,7 +22,7 @@ use ops::admin::kinds::Kind;
 use ops::admin::limits::Limited;
 use ops::admin::loss::Loss;
 use ops::admin::namespaces::QUEUE_TYPES;
-use ops::admin::policies::PolicyKind;
+use ops::admin::policies::{NewPolicy, PolicyKind};
 use ops::admin::queues::NewQueue;
 use ops::admin::{Admin, AdminError, ErrorKind, Query, Result};
 use ops::api::shapes::Imported;
@@ -241,15 +242,15 @@ pub async fn loss(admin: &Admin, vhost: Option<&str>, document: &Value) -> Resul
     for (part, kind) in [("policies", PolicyKind::Regular), ("parameters", PolicyKind::Operator)] {
         for row in Body(document).rows(part) {
             let policy = match kind {
-                PolicyKind::Regular => policies::read(row),
+                PolicyKind::Regular => usable_policy(row),
                 PolicyKind::Operator if row.text("component") == Some(OPERATOR_POLICY) => {
-                    policies::read(row.child("value"))
+                    usable_policy(row.child("value"))
                 }
                 PolicyKind::Operator => continue,
             };
             // The import itself reports a bad row, and creates a missing vhost.
             let vhost = vhost.or(row.text("vhost")).or(Body(document).text("original_vhost_name"));
-            let (Some(vhost), Some(name), Ok(policy)) = (vhost, row.text("name"), policy) else { continue };
+            let (Some(vhost), Some(name), Ok((policy, _))) = (vhost, row.text("name"), policy) else { continue };
             match admin.policy_loss(vhost, kind, name, Some(policy)).await {
                 Ok(more) => loss += Loss { upper_bound: !more.is_empty(), ..more },
                 Err(error) if error.kind == ops::admin::ErrorKind::Unavailable => return Err(error),
@@ -282,14 +283,36 @@ fn typed_queue(row: Body<'_>) -> Result<NewQueue> {
 
 /// Returns the reason why Polylog cannot have an exchange or a queue that RabbitMQ exported.
 fn obstacle(part: &str, row: Body<'_>) -> Option<String> {
-    let (type_name, known) = match part {
-        "exchanges" => (row.text("type").filter(|name| name.starts_with("x-")), &EXCHANGE_TYPES[..]),
-        _ => (row.child("arguments").text("x-queue-type").filter(|name| name.starts_with("rabbit_")), &[][..]),
+    let arguments = row.child("arguments");
+    let lacking = match part {
+        "exchanges" => [
+            row.text("type"),
+            arguments.text("x-delayed-type").filter(|_| row.text("type") == Some("x-delayed-message")),
+        ]
+        .into_iter()
+        .flatten()
+        .find_map(|name| match support::find(Subject::ExchangeType, name).map(|entry| entry.support) {
+            Some(Support::Refused(reason)) => Some(format!("{name}. {reason}")),
+            Some(Support::Acts(_) | Support::Harmless(_)) => None,
+            None => name.starts_with("x-").then(|| name.to_owned()),
+        }),
+        _ => arguments.text("x-queue-type").filter(|name| name.starts_with("rabbit_")).map(str::to_owned),
     };
-    match type_name.filter(|name| !known.contains(name) && *name != "x-federation-upstream") {
+    match lacking {
         Some(name) => Some(format!("Polylog lacks the type {name}")),
         None => row.text("name")?.starts_with("amq.").then(|| "only the broker may choose that name".to_owned()),
     }
+}
+
+/// Returns a policy without the keys that Polylog refuses or does not know, and each such key with its reason.
+fn usable_policy(row: Body<'_>) -> Result<(NewPolicy, Vec<(String, &'static str)>)> {
+    let mut policy = policies::read(row)?;
+    let keys = policy.definition.keys();
+    let lacking: Vec<_> = keys.filter_map(|key| Some((key.clone(), head_amqp::usable_key(key).err()?))).collect();
+    for (key, _) in &lacking {
+        policy.definition.remove(key);
+    }
+    Ok((policy, lacking))
 }
 
 struct Import<'a> {
@@ -340,13 +363,10 @@ impl Import<'_> {
             ("topic_permissions", _) => {
                 admin.set_key_permission(vhost?, row.required("user")?, &permissions::read_topic(row)?).await.map(drop)
             }
-            ("policies", _) => {
-                admin.set_policy(vhost?, PolicyKind::Regular, name?, policies::read(row)?).await.map(drop)
+            ("policies", _) => self.policy(vhost?, PolicyKind::Regular, name?, row).await,
+            ("parameters", OPERATOR_POLICY) => {
+                self.policy(vhost?, PolicyKind::Operator, name?, row.child("value")).await
             }
-            ("parameters", OPERATOR_POLICY) => admin
-                .set_policy(vhost?, PolicyKind::Operator, name?, policies::read(row.child("value"))?)
-                .await
-                .map(drop),
             ("parameters", VHOST_LIMITS) => self.limits(Limited::Namespace(vhost?), row.child("value")).await,
             ("exchanges" | "queues", _) if let Some(reason) = obstacle(part, row) => {
                 let vhost = vhost?;
@@ -379,6 +399,18 @@ impl Import<'_> {
                 Ok(())
             }
         }
+    }
+
+    async fn policy(&mut self, vhost: &str, kind: PolicyKind, name: &str, row: Body<'_>) -> Result<()> {
+        let (policy, lacking) = usable_policy(row)?;
+        for (key, reason) in &lacking {
+            self.skip(format!("the key {key:?} of policy {name:?} in vhost {vhost:?}: {reason}"));
+        }
+        if policy.definition.is_empty() && !lacking.is_empty() {
+            self.skip(format!("policy {name:?} in vhost {vhost:?}: no key remains, so a lower policy may apply"));
+            return Ok(());
+        }
+        self.admin.set_policy(vhost, kind, name, policy).await.map(drop)
     }
 
     /// Skips a binding whose end is missing because the import skipped that end, or because a plugin would provide it.

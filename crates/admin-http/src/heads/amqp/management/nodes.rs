@@ -16,6 +16,10 @@ const ERLANG_MEMORY: &str = "allocated_unused atom code connection_channels conn
     quorum_queue_dlx_procs quorum_queue_procs reserved_unallocated stream_queue_coordinator_procs stream_queue_procs \
     stream_queue_replica_reader_procs";
 
+/// The plugins whose work Polylog does. A tool looks here before it uses a plugin's exchange type.
+const PLUGINS: [&str; 3] =
+    ["rabbitmq_consistent_hash_exchange", "rabbitmq_delayed_message_exchange", "rabbitmq_management"];
+
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     Ok(answer::json(&match path {
         _ if request.verb != "GET" => return Err(not_found()),
@@ -71,7 +75,7 @@ fn row(request: &Request<'_>, node: &NodeAnswer) -> Value {
         "run_queue": 0,
         "proc_total": 0,
         "rates_mode": "basic",
-        "enabled_plugins": [],
+        "enabled_plugins": PLUGINS,
         "mem_used": node.memory.resident_bytes,
         "mem_limit": node.memory.bytes_max,
         "mem_calculation_strategy": "rss",

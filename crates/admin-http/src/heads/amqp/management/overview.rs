@@ -7,13 +7,35 @@ use super::connections::AMQP;
 use super::rates::{self, StatKind, Subject};
 use super::request::{Answer, Request, done, lacking, merged, not_found};
 use crate::{about, answer};
+use contract::support::Support;
+use head_amqp::support;
 use kernel::shard::Churn;
 use ops::admin::{Query, Result, Right};
 use ops::api::shapes::ListenerShape;
 use serde_json::{Value, json};
 
-pub const EXCHANGE_TYPES: [&str; 6] =
-    ["direct", "fanout", "headers", "topic", "x-consistent-hash", "x-delayed-message"];
+/// The flags that RabbitMQ 4.3 requires (`rabbit_core_ff`), up to the version that Polylog announces. A flag says that
+/// all nodes have passed an upgrade. Clients such as NServiceBus refuse to start on a broker that lacks one.
+const FEATURE_FLAGS: &str = "classic_mirrored_queue_version classic_queue_type_delivery_support \
+    direct_exchange_routing_v2 feature_flags_v2 implicit_default_bindings khepri_db listener_records_in_ets \
+    maintenance_mode_status message_containers message_containers_deaths_v2 quorum_queue quorum_queue_non_voters \
+    rabbitmq_4.0.0 restart_streams stream_filtering stream_queue stream_sac_coordinator_unblock_group \
+    stream_single_active_consumer stream_update_config_command tracking_records_in_ets user_limits \
+    virtual_host_metadata";
+
+fn feature_flag(name: &str) -> Value {
+    json!({
+        "name": name, "state": "enabled", "stability": "required", "provided_by": "rabbit", "desc": "", "doc_url": "",
+    })
+}
+
+/// As in RabbitMQ, the list leaves out the type that only federation declares.
+fn exchange_types() -> Value {
+    let usable =
+        support::arguments(support::Subject::ExchangeType).filter(|entry| matches!(entry.support, Support::Acts(_)));
+    let listed = usable.filter(|entry| entry.name != "x-federation-upstream");
+    listed.map(|entry| json!({ "name": entry.name, "description": "", "enabled": true })).collect()
+}
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     Ok(answer::json(&match (request.verb, path) {
@@ -23,7 +45,11 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
             json!({ "name": user.name, "tags": user.tags, "is_internal_user": true })
         }
         ("GET", ["cluster-name"]) => json!({ "name": request.cluster_name() }),
-        ("GET", ["extensions" | "global-parameters" | "feature-flags"] | ["deprecated-features", ..]) => json!([]),
+        ("GET", ["feature-flags"]) => FEATURE_FLAGS.split_whitespace().map(feature_flag).collect(),
+        ("PUT", ["feature-flags", name, "enable"]) if FEATURE_FLAGS.split_whitespace().any(|flag| flag == *name) => {
+            return request.admin.require(Right::Administer).map(|_| done(()));
+        }
+        ("GET", ["extensions" | "global-parameters"] | ["deprecated-features", ..]) => json!([]),
         ("GET", ["federation-links" | "shovels" | "stream", ..]) => json!([]),
         // A queue has no leader, and the nodes of a cluster balance their shards by themselves.
         ("POST", ["rebalance", "queues", ..]) => return request.admin.require(Right::Administer).map(|_| done(())),
@@ -36,7 +62,7 @@ fn lacked(verb: &str, path: &[&str]) -> Option<(&'static str, &'static str)> {
     Some(match (verb, path) {
         ("PUT", ["cluster-name"]) => ("settable cluster name", "the name follows from the cluster's id"),
         ("PUT", ["global-parameters", _]) => ("global parameters", "the settings file configures the node"),
-        ("PUT", ["feature-flags", _, "enable"]) => ("feature flags", "every feature is always on"),
+        ("PUT", ["feature-flags", _, "enable"]) => ("such feature flag", "every listed flag is always on"),
         (_, ["auth", "attempts", ..]) => {
             ("counters of logins", "the log and polylog_refusals_total show failed logins")
         }
@@ -106,7 +132,7 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
         "is_op_policy_updating_enabled": true,
         "cluster_tags": {},
         "node_tags": {},
-        "exchange_types": EXCHANGE_TYPES.map(|name| json!({ "name": name, "description": "", "enabled": true })),
+        "exchange_types": exchange_types(),
     });
     let state = json!({
         "cluster_name": request.cluster_name(),

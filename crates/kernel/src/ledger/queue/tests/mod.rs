@@ -298,7 +298,7 @@ impl Check {
                 }
             },
             Verb::Gone(connection) => {
-                self.ledger.gone(ConnectionId(*connection), &mut out);
+                self.ledger.gone(model::Now::default(), ConnectionId(*connection), &mut out);
                 self.plain.gone(ConnectionId(*connection));
             }
             Verb::Purge => assert_eq!(self.ledger.purge(now, &mut out), self.plain.purge(now)),

@@ -69,6 +69,6 @@ impl QueueOps<'_> {
 /// The queues to which a settle requeues records. They must dispatch first, or a requeued record would overtake earlier
 /// records of the same drain.
 fn requeued_to(settle: &Settle) -> impl Iterator<Item = PartitionId> {
-    let is_requeued = matches!(settle.how, SettleAction::Release);
+    let is_requeued = matches!(settle.how, SettleAction::Release | SettleAction::Return);
     settle.leases.iter().filter(move |_| is_requeued).map(|lease| lease.queue)
 }

@@ -197,7 +197,7 @@ impl QueueOps<'_> {
     }
 
     /// Settles leases. Ignores leases that have ended or were reassigned; the head validates its own delivery tags.
-    pub(in crate::shard::queues) fn settle_leases(&mut self, ctx: &Ctx, settle: &Settle) {
+    pub(in crate::shard::queues) fn settle_leases(&mut self, now: Now, ctx: &Ctx, settle: &Settle) {
         if self.journal.has_failed() {
             return;
         }
@@ -213,7 +213,8 @@ impl QueueOps<'_> {
             for Lease { handle, .. } in leases {
                 let is_ended = match settle.how {
                     SettleAction::Ack | SettleAction::Drop(_) => ledger.ack(*handle, decided),
-                    SettleAction::Release => ledger.release(*handle, Release { counts: true, due_ms: None }, decided),
+                    SettleAction::Release => ledger.requeue(now, *handle, true, decided),
+                    SettleAction::Return => ledger.requeue(now, *handle, false, decided),
                     SettleAction::Reject => ledger.reject(*handle, decided),
                 };
                 ended += u64::from(is_ended.is_ok());
@@ -290,6 +291,7 @@ impl QueueOps<'_> {
         for id in known.owned.keys().copied() {
             self.remove_queue(id);
         }
+        let queue_now = self.queues.clock.at(now);
         for id in known.queues.keys().copied() {
             let Some(live) = self.queue_with_turn(id) else { continue };
             let consumers = live.ledger.consumer_count();
@@ -300,7 +302,7 @@ impl QueueOps<'_> {
                     let _ended = live.ledger.ack(handle, &mut live.decided);
                 }
             }
-            live.ledger.gone(connection, &mut live.decided);
+            live.ledger.gone(queue_now, connection, &mut live.decided);
             if live.ledger.consumer_count() < consumers {
                 self.left(now, id);
             }

@@ -49,7 +49,7 @@ impl QueueOps<'_> {
         }
         let event = match settle.how {
             SettleAction::Ack => Event::Acknowledged,
-            SettleAction::Release => Event::Released,
+            SettleAction::Release | SettleAction::Return => Event::Released,
             SettleAction::Reject => Event::Rejected,
             SettleAction::Drop(_) => Event::Removed(SettleReason::Dropped),
         };

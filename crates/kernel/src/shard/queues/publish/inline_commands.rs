@@ -52,7 +52,7 @@ impl QueueOps<'_> {
             Command::DescribeQueues(query) => {
                 return (Reply::QueuesDescribed(self.report(now, ctx, &query).map(Box::new)), Lsn(0));
             }
-            Command::Settle(settle) => self.settle_in_frame(ctx, &settle),
+            Command::Settle(settle) => self.settle_in_frame(now, ctx, &settle),
             Command::Purge { queue } => {
                 let live = self.queue_id(ctx.namespace, &queue).and_then(|id| self.queue(id));
                 let depth = live.map(|live| live.ledger.depth()).unwrap_or_default();
@@ -153,9 +153,9 @@ impl QueueOps<'_> {
         (routed, lsn.max(self.journal.state().queue_names.last_lsn))
     }
 
-    fn settle_in_frame(&mut self, ctx: &Ctx, settle: &Settle) -> Outcome<u64> {
+    fn settle_in_frame(&mut self, now: Now, ctx: &Ctx, settle: &Settle) -> Outcome<u64> {
         self.fits_frame(settle.leases.len() * OUTCOME_BYTES)?;
-        self.settle_leases(ctx, settle);
+        self.settle_leases(now, ctx, settle);
         Ok((0, settle.leases.iter().map(|lease| self.log_decided(lease.queue)).max().unwrap_or(Lsn(0))))
     }
 }

@@ -517,7 +517,7 @@ impl QueueOps<'_> {
                 routed.push(one);
                 last = last.max(lsn);
             }
-            atomic.settles.iter().for_each(|settle| ops.settle_leases(ctx, settle));
+            atomic.settles.iter().for_each(|settle| ops.settle_leases(now, ctx, settle));
             for id in &touched {
                 last = last.max(ops.log_decided(*id));
             }
