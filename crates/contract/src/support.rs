@@ -10,7 +10,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
     /// The entry has its effect. The text describes the effect, and any difference from the original.
-    Acts(&'static str),
+    Implemented(&'static str),
     /// The entry is accepted and changes nothing. The text says why no application can tell the difference.
     Harmless(&'static str),
     /// A value other than the original's default is refused. The text says why, and what to use instead.
@@ -21,7 +21,7 @@ pub enum Support {
 impl fmt::Display for Support {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Support::Acts(effect) => write!(f, "Acts. {effect}"),
+            Support::Implemented(effect) => write!(f, "Acts. {effect}"),
             Support::Harmless(reason) => write!(f, "Harmless here. {reason}"),
             Support::Refused(reason) => write!(f, "Refused. {reason}"),
         }

@@ -80,8 +80,8 @@ pub fn imported_settings(
         let Some(value) = effective.get(definition.name) else { continue };
         // This broker's own defaults must not shorten a retention or start a compaction, so a config that a topic
         // could inherit always stands in the topic.
-        let differs =
-            definition.default != Some(value.as_str()) || (definition.acts() && definition.broker_name.is_some());
+        let differs = definition.default != Some(value.as_str())
+            || (definition.is_implemented() && definition.broker_name.is_some());
         if differs && definition.check(value).is_ok() {
             given.insert(definition.name.into(), value.as_str().into());
         } else {

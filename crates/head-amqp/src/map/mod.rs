@@ -49,7 +49,7 @@ pub fn name(name: &ShortString) -> Result<Arc<str>, Refusal> {
 /// The type is unknown, or its arguments are invalid.
 pub fn exchange_kind(kind: &ShortString, arguments: &Table) -> Result<(Kind, bool), Refusal> {
     match kind.as_str().and_then(|name| support::find(Subject::ExchangeType, name)).map(|entry| entry.support) {
-        Some(Support::Acts(_) | Support::Harmless(_)) => {}
+        Some(Support::Implemented(_) | Support::Harmless(_)) => {}
         Some(Support::Refused(reason)) => return Err(Refusal::LackingExchangeType { kind: kind.clone(), reason }),
         None => return Err(Refusal::ExchangeType { kind: kind.clone() }),
     }

@@ -181,7 +181,7 @@ fn is_used_below(path: &Path, text: &str) -> bool {
 #[test]
 fn each_entry_that_acts_has_a_proof_for_each_queue_type() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for entry in TABLE.iter().filter(|entry| matches!(entry.support, Support::Acts(_))) {
+    for entry in TABLE.iter().filter(|entry| matches!(entry.support, Support::Implemented(_))) {
         if ELSEWHERE.contains(&entry.name) {
             let is_used = |folder: &str| is_used_below(&root.join(folder), &entry.name[2..]);
             assert!(is_used("crates/polylog/tests") || is_used("conformance"), "{}", entry.name);

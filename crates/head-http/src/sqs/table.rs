@@ -5,7 +5,7 @@
 //! `polylog/tests/it/head_http/sqs.rs` demands a proof for each entry that acts.
 //! Must not know: where a value is stored. Source: Amazon SQS API Reference, `GetQueueAttributes` and `SendMessage`.
 
-use contract::support::Support::{self, Acts, Harmless, Refused};
+use contract::support::Support::{self, Harmless, Implemented, Refused};
 use std::ops::RangeInclusive;
 
 /// One attribute.
@@ -62,16 +62,32 @@ pub(super) const TRACE_HEADER: &str = "AWSTraceHeader";
 
 /// The attributes of a queue.
 pub static OF_QUEUES: &[Attribute] = &[
-    number(DELAY_S, Acts("A message that is sent over SQS stays hidden this long.")),
-    number(MESSAGE_BYTES, Acts("A larger send over SQS fails.")),
-    number(RETENTION_S, Acts("The queue drops a message this long after its arrival in that queue.")),
-    number(WAIT_S, Acts("A receive without `WaitTimeSeconds` waits this long.")),
-    number(VISIBILITY_S, Acts("A received message stays hidden this long.")),
-    row(REDRIVE_POLICY, Values::Text, Acts("The receive after `maxReceiveCount` moves a message to the other queue.")),
-    row(REDRIVE_ALLOW_POLICY, Values::Text, Acts("Only the allowed queues can choose this queue for dead letters.")),
-    row(FIFO_QUEUE, Values::Switch, Acts("The queue orders each message group, and drops repeats.")),
-    row(CONTENT_BASED, Values::FifoWord(["false", "true"]), Acts("The body's hash is the default deduplication id.")),
-    row(SCOPE, Values::FifoWord(["queue", "messageGroup"]), Acts("A deduplication id counts within this scope.")),
+    number(DELAY_S, Implemented("A message that is sent over SQS stays hidden this long.")),
+    number(MESSAGE_BYTES, Implemented("A larger send over SQS fails.")),
+    number(RETENTION_S, Implemented("The queue drops a message this long after its arrival in that queue.")),
+    number(WAIT_S, Implemented("A receive without `WaitTimeSeconds` waits this long.")),
+    number(VISIBILITY_S, Implemented("A received message stays hidden this long.")),
+    row(
+        REDRIVE_POLICY,
+        Values::Text,
+        Implemented("The receive after `maxReceiveCount` moves a message to the other queue."),
+    ),
+    row(
+        REDRIVE_ALLOW_POLICY,
+        Values::Text,
+        Implemented("Only the allowed queues can choose this queue for dead letters."),
+    ),
+    row(FIFO_QUEUE, Values::Switch, Implemented("The queue orders each message group, and drops repeats.")),
+    row(
+        CONTENT_BASED,
+        Values::FifoWord(["false", "true"]),
+        Implemented("The body's hash is the default deduplication id."),
+    ),
+    row(
+        SCOPE,
+        Values::FifoWord(["queue", "messageGroup"]),
+        Implemented("A deduplication id counts within this scope."),
+    ),
     row(
         THROUGHPUT,
         Values::FifoWord(["perQueue", "perMessageGroupId"]),
@@ -88,7 +104,7 @@ pub static OF_QUEUES: &[Attribute] = &[
     row(
         ENCRYPTS,
         Values::Switch,
-        Acts(
+        Implemented(
             "A broker with encryption at rest encrypts every queue, even with `false`, and `true` is its default. \
              Any other broker refuses `true`.",
         ),
@@ -99,17 +115,17 @@ pub static OF_QUEUES: &[Attribute] = &[
         Refused("Polylog has no key for a single queue. Encrypt the whole broker with `encryption.key_file`."),
     ),
     row(KEY_REUSE_S.name, Values::OptionalNumber(KEY_REUSE_S), Harmless("No queue has a key in KMS.")),
-    row(ARN, Values::ReadOnly, Acts("The ARN has the region of the request.")),
-    row(CREATED, Values::ReadOnly, Acts("Only a queue that SQS has created has this time.")),
-    row(MODIFIED, Values::ReadOnly, Acts("`SetQueueAttributes` renews this time.")),
-    row(VISIBLE_COUNT, Values::ReadOnly, Acts("The count is exact.")),
-    row(IN_FLIGHT_COUNT, Values::ReadOnly, Acts("The count is exact.")),
-    row(DELAYED_COUNT, Values::ReadOnly, Acts("The count is exact.")),
+    row(ARN, Values::ReadOnly, Implemented("The ARN has the region of the request.")),
+    row(CREATED, Values::ReadOnly, Implemented("Only a queue that SQS has created has this time.")),
+    row(MODIFIED, Values::ReadOnly, Implemented("`SetQueueAttributes` renews this time.")),
+    row(VISIBLE_COUNT, Values::ReadOnly, Implemented("The count is exact.")),
+    row(IN_FLIGHT_COUNT, Values::ReadOnly, Implemented("The count is exact.")),
+    row(DELAYED_COUNT, Values::ReadOnly, Implemented("The count is exact.")),
 ];
 
 /// The message system attributes of a send.
 pub static OF_SENDS: &[Attribute] =
-    &[row(TRACE_HEADER, Values::Text, Acts("A receiver over SQS gets the value among the system attributes."))];
+    &[row(TRACE_HEADER, Values::Text, Implemented("A receiver over SQS gets the value among the system attributes."))];
 
 const fn row(name: &'static str, values: Values, support: Support) -> Attribute {
     Attribute { name, values, support }

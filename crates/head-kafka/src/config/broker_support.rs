@@ -5,7 +5,7 @@
 //! A config that gives topics their default has the answer of the topic config.
 
 use super::topic;
-use contract::support::Support::{self, Acts, Harmless, Refused};
+use contract::support::Support::{self, Harmless, Implemented, Refused};
 
 const TUNING: Support = Harmless("It tunes a thread pool, buffer or timer of Kafka's own implementation.");
 const REPLICATION: Support = Harmless("The storage mode keeps the copies, so no follower fetches from a leader.");
@@ -22,32 +22,35 @@ pub const NO_STREAMS_GROUPS: Support =
 
 /// The first row that matches decides. A final `*` matches any rest.
 pub const SUPPORT: &[(&str, Support)] = &[
-    ("advertised.listeners", Acts("Set by the node's kafka.advertise, or else the address that the client dialled.")),
-    ("auto.create.topics.enable", Acts("Set by the node's kafka.auto_create_topics.")),
-    ("broker.id", Acts("This node's id.")),
-    ("broker.rack", Acts("Set by the node's node.zone.")),
-    ("connections.max.idle.ms", Acts("Set by the node's kafka.idle_ms_max.")),
-    ("connections.max.reauth.ms", Acts("Set by the node's kafka.login_lifetime_ms_max.")),
-    ("default.replication.factor", Acts("The number of --peers, or else 1.")),
-    ("fetch.max.bytes", Acts("Set by the node's kafka.fetch_bytes_max.")),
-    ("group.consumer.heartbeat.interval.ms", Acts("Set by the node's kafka.consumer_heartbeat_ms.")),
-    ("group.consumer.max.size", Acts("Set by the node's kafka.group_members_max.")),
-    ("group.consumer.session.timeout.ms", Acts("Set by the node's kafka.consumer_session_ms.")),
-    ("group.max.session.timeout.ms", Acts("Set by the node's kafka.group_session_timeout_ms_max.")),
-    ("group.max.size", Acts("Set by the node's kafka.group_members_max.")),
-    ("group.min.session.timeout.ms", Acts("Set by the node's kafka.group_session_timeout_ms_min.")),
-    ("listeners", Acts("Set by the node's kafka.bind, or its [[kafka.listener]] tables.")),
-    ("log.dir", Acts("Set by the node's data_dir.")),
-    ("log.dirs", Acts("Set by the node's data_dir.")),
-    ("log.retention.check.interval.ms", Acts("Set by the node's retention.check_ms.")),
-    ("node.id", Acts("This node's id.")),
-    ("num.partitions", Acts("Set by the node's kafka.default_partitions.")),
-    ("offset.metadata.max.bytes", Acts("Set by the node's kafka.offset_metadata_bytes_max.")),
-    ("offsets.retention.check.interval.ms", Acts("Set by the node's kafka.offsets_check_ms.")),
-    ("offsets.retention.minutes", Acts("Set by the node's kafka.offsets_retention_ms.")),
-    ("socket.request.max.bytes", Acts("Set by the node's kafka.request_bytes_max.")),
-    ("transaction.max.timeout.ms", Acts("Set by the node's kafka.transaction_timeout_ms_max.")),
-    ("transactional.id.expiration.ms", Acts("Set by the node's producer.transactional_id_expiry_ms.")),
+    (
+        "advertised.listeners",
+        Implemented("Set by the node's kafka.advertise, or else the address that the client dialled."),
+    ),
+    ("auto.create.topics.enable", Implemented("Set by the node's kafka.auto_create_topics.")),
+    ("broker.id", Implemented("This node's id.")),
+    ("broker.rack", Implemented("Set by the node's node.zone.")),
+    ("connections.max.idle.ms", Implemented("Set by the node's kafka.idle_ms_max.")),
+    ("connections.max.reauth.ms", Implemented("Set by the node's kafka.login_lifetime_ms_max.")),
+    ("default.replication.factor", Implemented("The number of --peers, or else 1.")),
+    ("fetch.max.bytes", Implemented("Set by the node's kafka.fetch_bytes_max.")),
+    ("group.consumer.heartbeat.interval.ms", Implemented("Set by the node's kafka.consumer_heartbeat_ms.")),
+    ("group.consumer.max.size", Implemented("Set by the node's kafka.group_members_max.")),
+    ("group.consumer.session.timeout.ms", Implemented("Set by the node's kafka.consumer_session_ms.")),
+    ("group.max.session.timeout.ms", Implemented("Set by the node's kafka.group_session_timeout_ms_max.")),
+    ("group.max.size", Implemented("Set by the node's kafka.group_members_max.")),
+    ("group.min.session.timeout.ms", Implemented("Set by the node's kafka.group_session_timeout_ms_min.")),
+    ("listeners", Implemented("Set by the node's kafka.bind, or its [[kafka.listener]] tables.")),
+    ("log.dir", Implemented("Set by the node's data_dir.")),
+    ("log.dirs", Implemented("Set by the node's data_dir.")),
+    ("log.retention.check.interval.ms", Implemented("Set by the node's retention.check_ms.")),
+    ("node.id", Implemented("This node's id.")),
+    ("num.partitions", Implemented("Set by the node's kafka.default_partitions.")),
+    ("offset.metadata.max.bytes", Implemented("Set by the node's kafka.offset_metadata_bytes_max.")),
+    ("offsets.retention.check.interval.ms", Implemented("Set by the node's kafka.offsets_check_ms.")),
+    ("offsets.retention.minutes", Implemented("Set by the node's kafka.offsets_retention_ms.")),
+    ("socket.request.max.bytes", Implemented("Set by the node's kafka.request_bytes_max.")),
+    ("transaction.max.timeout.ms", Implemented("Set by the node's kafka.transaction_timeout_ms_max.")),
+    ("transactional.id.expiration.ms", Implemented("Set by the node's producer.transactional_id_expiry_ms.")),
     // Limits and rules that an operator relies on.
     ("connection.failed.authentication.delay.ms", Refused("Set the node's auth.failure_delay_ms instead.")),
     ("cordoned.log.dirs", Refused("Pools decide where new partitions go.")),

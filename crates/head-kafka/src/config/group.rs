@@ -10,7 +10,7 @@ use super::change::ConfigError;
 use super::kind::INT;
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
-use contract::support::Support::{Acts, Harmless};
+use contract::support::Support::{Harmless, Implemented};
 
 /// Setting this config needs the right to write to the topic, because the kernel checks no dead letter.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -21,19 +21,19 @@ pub const TABLE: &[Definition] = &[
         "consumer.assignment.interval.ms",
         Some("1000"),
         Kind::Int(0, 15_000),
-        Acts("The least time between two assignments. Unless set, the group assigns at once."),
+        Implemented("The least time between two assignments. Unless set, the group assigns at once."),
     ),
     Definition::new(
         "consumer.heartbeat.interval.ms",
         Some("5000"),
         Kind::Int(100, 15_000),
-        Acts("Unless set, the node's kafka.consumer_heartbeat_ms applies."),
+        Implemented("Unless set, the node's kafka.consumer_heartbeat_ms applies."),
     ),
     Definition::new(
         "consumer.session.timeout.ms",
         Some("45000"),
         Kind::Int(45_000, 60_000),
-        Acts("Unless set, the node's kafka.consumer_session_ms applies."),
+        Implemented("Unless set, the node's kafka.consumer_session_ms applies."),
     ),
     Definition::new(
         "errors.deadletterqueue.copy.record.enable",
@@ -45,7 +45,7 @@ pub const TABLE: &[Definition] = &[
         DEAD_LETTER_TOPIC,
         Some(""),
         Kind::Word,
-        Acts("The topic that gets a share group's rejected and exhausted records."),
+        Implemented("The topic that gets a share group's rejected and exhausted records."),
     ),
     Definition::new(
         "share.assignment.interval.ms",
@@ -57,25 +57,25 @@ pub const TABLE: &[Definition] = &[
         "share.auto.offset.reset",
         Some("latest"),
         Kind::OffsetReset,
-        Acts("The first record that a share group gets from a partition that the group has not read before."),
+        Implemented("The first record that a share group gets from a partition that the group has not read before."),
     ),
     Definition::new(
         "share.delivery.count.limit",
         Some("5"),
         Kind::Int(2, 25),
-        Acts("A share group gives a record up after this many deliveries."),
+        Implemented("A share group gives a record up after this many deliveries."),
     ),
     Definition::new(
         "share.heartbeat.interval.ms",
         Some("5000"),
         Kind::Int(5_000, 15_000),
-        Acts("The time between the heartbeats of a share group's member."),
+        Implemented("The time between the heartbeats of a share group's member."),
     ),
     Definition::new(
         "share.isolation.level",
         Some("read_uncommitted"),
         Kind::OneOf(&["read_committed", "read_uncommitted"]),
-        Acts(
+        Implemented(
             "Whether a share group gets the records of open and aborted transactions. With a dead-letter topic, \
              never.",
         ),
@@ -84,7 +84,7 @@ pub const TABLE: &[Definition] = &[
         "share.order",
         Some("none"),
         Kind::OneOf(&["key", "none"]),
-        Acts(
+        Implemented(
             "With key, a record waits until the earlier records with its key are settled. Only Polylog has this \
              config.",
         ),
@@ -93,31 +93,33 @@ pub const TABLE: &[Definition] = &[
         "share.partition.max.record.locks",
         Some("2000"),
         Kind::Int(100, 10_000),
-        Acts("The most records of one partition that a share group's members hold at once."),
+        Implemented("The most records of one partition that a share group's members hold at once."),
     ),
     Definition::new(
         "share.record.lock.duration.ms",
         Some("30000"),
         Kind::Int(1_000, 3_600_000),
-        Acts("A record returns to its share group if the member has not acknowledged the record within this time."),
+        Implemented(
+            "A record returns to its share group if the member has not acknowledged the record within this time.",
+        ),
     ),
     Definition::new(
         "share.renew.acknowledge.enable",
         Some("true"),
         Kind::Bool,
-        Acts("Whether a share group's members may renew their locks."),
+        Implemented("Whether a share group's members may renew their locks."),
     ),
     Definition::new(
         "share.retry.delay.ms",
         Some("0"),
         Kind::Int(0, 86_400_000),
-        Acts("A released record waits this long for its next delivery. Only Polylog has this config."),
+        Implemented("A released record waits this long for its next delivery. Only Polylog has this config."),
     ),
     Definition::new(
         "share.session.timeout.ms",
         Some("45000"),
         Kind::Int(45_000, 60_000),
-        Acts("A member leaves its share group after this time without a heartbeat."),
+        Implemented("A member leaves its share group after this time without a heartbeat."),
     ),
     Definition::new("streams.assignment.interval.ms", Some("1000"), Kind::Int(0, 15_000), NO_STREAMS_GROUPS),
     Definition::new("streams.assignor.name", None, Kind::Word, NO_STREAMS_GROUPS),

@@ -42,8 +42,8 @@ impl Definition {
         Definition { broker_name: Some(broker_name), ..self }
     }
 
-    pub fn acts(&self) -> bool {
-        matches!(self.support, Support::Acts(_))
+    pub fn is_implemented(&self) -> bool {
+        matches!(self.support, Support::Implemented(_))
     }
 
     /// Validates a value.
@@ -59,7 +59,7 @@ impl Definition {
             Support::Refused(reason) if self.default != Some(value.trim()) => {
                 Err(format!("The configuration {name} would have no effect in Polylog. {reason}"))
             }
-            Support::Acts(_) | Support::Harmless(_) | Support::Refused(_) => Ok(()),
+            Support::Implemented(_) | Support::Harmless(_) | Support::Refused(_) => Ok(()),
         }
     }
 }

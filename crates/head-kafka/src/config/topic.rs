@@ -8,7 +8,7 @@ use super::change::{ConfigError, Overrides, Rules};
 use super::kind::{INT, LONG, items};
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
-use contract::support::Support::{self, Acts, Harmless};
+use contract::support::Support::{self, Harmless, Implemented};
 use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub const TABLE: &[Definition] = &[
         CLEANUP_POLICY,
         Some("delete"),
         Kind::ListOf(&["compact", "delete"]),
-        Acts(
+        Implemented(
             "Without delete, retention removes nothing. With compact, every record needs a key and the latest \
              record per key is kept. Superseded records are removed once enough of them have moved from memory to \
              segments.",
@@ -40,7 +40,7 @@ pub const TABLE: &[Definition] = &[
         "compression.gzip.level",
         Some("-1"),
         Kind::GzipLevel,
-        Acts("The level for compression.type=gzip."),
+        Implemented("The level for compression.type=gzip."),
     )
     .inheriting("compression.gzip.level"),
     Definition::new(
@@ -54,7 +54,7 @@ pub const TABLE: &[Definition] = &[
         "compression.type",
         Some("producer"),
         Kind::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        Acts(
+        Implemented(
             "The broker recompresses a Kafka producer's batch that has another codec. Records from other protocols \
              stay uncompressed.",
         ),
@@ -64,26 +64,26 @@ pub const TABLE: &[Definition] = &[
         "compression.zstd.level",
         Some("3"),
         Kind::Int(-131_072, 22),
-        Acts("The level for compression.type=zstd. Levels above 9 compress like 9."),
+        Implemented("The level for compression.type=zstd. Levels above 9 compress like 9."),
     )
     .inheriting("compression.zstd.level"),
     Definition::new(
         "confluent.key.schema.validation",
         Some("false"),
         Kind::Bool,
-        Acts("Every key must carry the id of a schema in the subject TOPIC-key."),
+        Implemented("Every key must carry the id of a schema in the subject TOPIC-key."),
     ),
     Definition::new(
         "confluent.value.schema.validation",
         Some("false"),
         Kind::Bool,
-        Acts("true demands at least schema.validation=id."),
+        Implemented("true demands at least schema.validation=id."),
     ),
     Definition::new(
         "delete.retention.ms",
         Some("86400000"),
         Kind::Long(0, LONG),
-        Acts("How long a tombstone is kept after compaction first finds it to be its key's latest record."),
+        Implemented("How long a tombstone is kept after compaction first finds it to be its key's latest record."),
     )
     .inheriting("log.cleaner.delete.retention.ms"),
     Definition::new(
@@ -110,63 +110,65 @@ pub const TABLE: &[Definition] = &[
         "max.compaction.lag.ms",
         Some("9223372036854775807"),
         Kind::Long(1, LONG),
-        Acts("A record older than this forces a compaction, whatever the dirty ratio."),
+        Implemented("A record older than this forces a compaction, whatever the dirty ratio."),
     )
     .inheriting("log.cleaner.max.compaction.lag.ms"),
     Definition::new(
         "max.decompressed.message.bytes",
         Some("2147483639"),
         Kind::Int(1, 2_147_483_639),
-        Acts("The largest record in a compressed batch. A whole batch may decompress to 64 MiB."),
+        Implemented("The largest record in a compressed batch. A whole batch may decompress to 64 MiB."),
     )
     .inheriting("max.decompressed.message.bytes"),
     Definition::new(
         "max.message.bytes",
         Some("1048588"),
         Kind::Int(0, INT),
-        Acts("The largest batch. A value above 16 MiB is accepted with a warning in the log, and acts like 16 MiB."),
+        Implemented(
+            "The largest batch. A value above 16 MiB is accepted with a warning in the log, and acts like 16 MiB.",
+        ),
     )
     .inheriting("message.max.bytes"),
     Definition::new(
         "message.timestamp.after.max.ms",
         Some("3600000"),
         Kind::Long(0, LONG),
-        Acts("How far ahead of the broker's clock a record's time may be."),
+        Implemented("How far ahead of the broker's clock a record's time may be."),
     )
     .inheriting("log.message.timestamp.after.max.ms"),
     Definition::new(
         "message.timestamp.before.max.ms",
         Some("9223372036854775807"),
         Kind::Long(0, LONG),
-        Acts("How far behind the broker's clock a record's time may be."),
+        Implemented("How far behind the broker's clock a record's time may be."),
     )
     .inheriting("log.message.timestamp.before.max.ms"),
     Definition::new(
         "message.timestamp.type",
         Some("CreateTime"),
         Kind::OneOf(&["CreateTime", "LogAppendTime"]),
-        Acts("Selects the producer's or the broker's clock for record timestamps."),
+        Implemented("Selects the producer's or the broker's clock for record timestamps."),
     )
     .inheriting("log.message.timestamp.type"),
     Definition::new(
         "min.cleanable.dirty.ratio",
         Some("0.5"),
         Kind::Double(0.0, 1.0),
-        Acts("The share of stored bytes that must be uncompacted before a compaction starts."),
+        Implemented("The share of stored bytes that must be uncompacted before a compaction starts."),
     )
     .inheriting("log.cleaner.min.cleanable.ratio"),
     Definition::new(
         "min.compaction.lag.ms",
         Some("0"),
         Kind::Long(0, LONG),
-        Acts("A record younger than this is not compacted away."),
+        Implemented("A record younger than this is not compacted away."),
     )
     .inheriting("log.cleaner.min.compaction.lag.ms"),
     Definition::new(
         MIN_IN_SYNC,
         Some("1"),
         Kind::Int(1, INT),
-        Acts(
+        Implemented(
             "With --peers, a majority syncs each write, and a higher value is refused. Otherwise the disk or the \
              bucket has each write, whatever the value.",
         ),
@@ -176,13 +178,13 @@ pub const TABLE: &[Definition] = &[
         "overload.wait.ms",
         Some("-1"),
         Kind::Int(-1, INT),
-        Acts("Under overload, a publish of any protocol is refused after this time; -1 waits without a limit."),
+        Implemented("Under overload, a publish of any protocol is refused after this time; -1 waits without a limit."),
     ),
     Definition::new(
         "placement.pool",
         Some(""),
         Kind::Word,
-        Acts(
+        Implemented(
             "New partitions go to the shards of this pool; empty means the vhost's pool. Only administrators set \
              it.",
         ),
@@ -191,7 +193,7 @@ pub const TABLE: &[Definition] = &[
         "polylog.ack",
         Some("synced"),
         Kind::OneOf(&["synced", "written"]),
-        Acts(
+        Implemented(
             "With written, a publish of any protocol is acknowledged before the sync, so a power cut can lose the \
              newest records. Refused in bucket mode.",
         ),
@@ -207,7 +209,7 @@ pub const TABLE: &[Definition] = &[
         REMOTE_STORAGE,
         Some("false"),
         Kind::Bool,
-        Acts(
+        Implemented(
             "A node with a bucket accepts true, and moves the history of every topic there. Any other node refuses \
              true, as Kafka does without tiered storage.",
         ),
@@ -216,27 +218,29 @@ pub const TABLE: &[Definition] = &[
         "retention.bytes",
         Some("-1"),
         Kind::Long(i64::MIN, LONG),
-        Acts("The oldest records of a partition beyond this size are removed; a negative value means no size limit."),
+        Implemented(
+            "The oldest records of a partition beyond this size are removed; a negative value means no size limit.",
+        ),
     )
     .inheriting("log.retention.bytes"),
     Definition::new(
         "retention.ms",
         Some("604800000"),
         Kind::Long(-1, LONG),
-        Acts("Records older than this are removed; -1 means no time limit."),
+        Implemented("Records older than this are removed; -1 means no time limit."),
     )
     .inheriting("log.retention.ms"),
     Definition::new(
         "schema.subject",
         Some(""),
         Kind::Word,
-        Acts("The registry's subject for schema.validation; empty means TOPIC-value."),
+        Implemented("The registry's subject for schema.validation; empty means TOPIC-value."),
     ),
     Definition::new(
         "schema.validation",
         Some("none"),
         Kind::OneOf(&["none", "id", "full"]),
-        Acts(
+        Implemented(
             "With id, a value from any protocol must carry the id of one of the subject's schemas. With full, a \
              value must fit that schema, or without an id the latest schema.",
         ),
@@ -250,7 +254,7 @@ pub const TABLE: &[Definition] = &[
         "segment.ms",
         Some("604800000"),
         Kind::Long(1, LONG),
-        Acts(
+        Implemented(
             "In a compacted topic, older records move from memory to segments, where they can be compacted. \
              Retention needs no such step.",
         ),
@@ -307,7 +311,7 @@ impl Defaults {
 
     /// Whether altering this broker config changes how topics behave.
     pub fn are_changed_by(broker_setting: &str) -> bool {
-        TABLE.iter().any(|definition| definition.acts() && definition.broker_name == Some(broker_setting))
+        TABLE.iter().any(|definition| definition.is_implemented() && definition.broker_name == Some(broker_setting))
     }
 
     /// These defaults, but for the topic config `name`.
@@ -386,7 +390,7 @@ impl TopicConfig {
     /// The broker's values for the configs that act and that the topic does not set.
     pub fn inherited(&self) -> impl Iterator<Item = (&'static str, &Arc<str>)> {
         let is_inherited =
-            |name: &str| self.given_value(name).is_none() && named(TABLE, name).is_some_and(Definition::acts);
+            |name: &str| self.given_value(name).is_none() && named(TABLE, name).is_some_and(Definition::is_implemented);
         self.defaults.0.iter().filter(move |(name, _)| is_inherited(name)).map(|(name, (value, _))| (*name, value))
     }
 

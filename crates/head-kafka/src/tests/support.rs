@@ -43,11 +43,11 @@ fn a_topic_config_acts_exactly_if_its_table_says_so_and_so_does_its_broker_confi
         let context = context.iter().filter(|(other, _)| is_needed(other)).map(|(other, value)| (*other, Some(*value)));
         let before = TopicConfig::check(context.clone()).unwrap();
         let own = TopicConfig::check(context.chain([(name, Some(value))])).unwrap();
-        assert_eq!(behaviour(&own) != behaviour(&before), definition.acts(), "{name}={value}");
+        assert_eq!(behaviour(&own) != behaviour(&before), definition.is_implemented(), "{name}={value}");
         if let Some(broker_name) = broker_name {
             let defaults = Defaults::of(|_| None, |asked| (asked == broker_name).then_some(value));
             assert_eq!(behaviour(&before.under(&defaults)), behaviour(&own), "{broker_name}={value}");
-            assert_eq!(Defaults::are_changed_by(broker_name), definition.acts(), "{broker_name}");
+            assert_eq!(Defaults::are_changed_by(broker_name), definition.is_implemented(), "{broker_name}");
         }
     }
 }
@@ -65,7 +65,7 @@ fn a_broker_config_that_can_change_acts_on_topics_or_is_harmless_or_is_refused()
     for (definition, _) in broker::TABLE.iter().filter(|(_, mode)| *mode != broker::Mode::ReadOnly) {
         let name = definition.name;
         match definition.support {
-            Support::Acts(_) => assert!(Defaults::are_changed_by(name), "{name}"),
+            Support::Implemented(_) => assert!(Defaults::are_changed_by(name), "{name}"),
             Support::Harmless(_) => {}
             Support::Refused(reason) => {
                 let refusal = definition.check(other_value(definition)).unwrap_err();

@@ -164,7 +164,7 @@ fn each_attribute_acts_or_is_kept_or_is_refused_as_the_table_says() {
         let fifo_name = format!("{name}.fifo");
         let fifo = || Queue::create(node, &fifo_name, json!({ "DeduplicationScope": "messageGroup" }));
         match support {
-            Support::Acts(_) => prove(node, name),
+            Support::Implemented(_) => prove(node, name),
             Support::Harmless(_) => assert_eq!(fifo().set(name, &value).map(|_| fifo().get(name)), Ok(value)),
             Support::Refused(why) => assert!(fifo().set(name, value).unwrap_err().contains(why), "{name}"),
         }

@@ -293,7 +293,7 @@ fn obstacle(part: &str, row: Body<'_>) -> Option<String> {
         .flatten()
         .find_map(|name| match support::find(Subject::ExchangeType, name).map(|entry| entry.support) {
             Some(Support::Refused(reason)) => Some(format!("{name}. {reason}")),
-            Some(Support::Acts(_) | Support::Harmless(_)) => None,
+            Some(Support::Implemented(_) | Support::Harmless(_)) => None,
             None => name.starts_with("x-").then(|| name.to_owned()),
         }),
         _ => arguments.text("x-queue-type").filter(|name| name.starts_with("rabbit_")).map(str::to_owned),

@@ -31,8 +31,8 @@ fn feature_flag(name: &str) -> Value {
 
 /// As in RabbitMQ, the list leaves out the type that only federation declares.
 fn exchange_types() -> Value {
-    let usable =
-        support::arguments(support::Subject::ExchangeType).filter(|entry| matches!(entry.support, Support::Acts(_)));
+    let usable = support::arguments(support::Subject::ExchangeType)
+        .filter(|entry| matches!(entry.support, Support::Implemented(_)));
     let listed = usable.filter(|entry| entry.name != "x-federation-upstream");
     listed.map(|entry| json!({ "name": entry.name, "description": "", "enabled": true })).collect()
 }
