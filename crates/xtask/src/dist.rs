@@ -14,6 +14,7 @@ use crate::process;
 use crate::programs;
 use crate::sql;
 use crate::toolchain::{Architecture, Toolchain};
+use crate::tools;
 use crate::workspace::Workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -112,19 +113,25 @@ fn cargo_build(
     Ok(process::pass_through(&mut command)?.then(|| folder.join(toolchain.architecture.target()).join("dist/polylog")))
 }
 
-/// Finds the toolchain's `llvm-profdata`. Other versions cannot read the profiles.
+/// Finds an `llvm-profdata` of the compiler's own LLVM. Other versions cannot read the profiles.
+///
+/// A release needs micromamba anyway, and a build machine may reach package registries but not rustup's server.
 fn profdata(workspace: &Workspace) -> Result<PathBuf, String> {
     let libraries =
         process::answer(Command::new("rustc").args(["--print", "target-libdir"]).current_dir(&workspace.root))?;
     let program = Path::new(libraries.trim()).with_file_name("bin").join("llvm-profdata");
-    if !program.is_file() {
-        let mut install = Command::new("rustup");
-        let is_there =
-            process::pass_through(install.args(["component", "add", "llvm-tools"]).current_dir(&workspace.root))?;
-        if !is_there || !program.is_file() {
-            let plain = BUILD.join(" ");
-            return Err(format!("{} is missing; `cargo {plain}` builds a slower broker without it", program.display()));
-        }
+    if program.is_file() {
+        return Ok(program);
+    }
+    if process::which("micromamba").is_some() {
+        return Ok(tools::LLVM_PROFDATA.program(workspace)?);
+    }
+    let mut install = Command::new("rustup");
+    let is_there =
+        process::pass_through(install.args(["component", "add", "llvm-tools"]).current_dir(&workspace.root))?;
+    if !is_there || !program.is_file() {
+        let plain = BUILD.join(" ");
+        return Err(format!("{} is missing; `cargo {plain}` builds a slower broker without it", program.display()));
     }
     Ok(program)
 }
