@@ -25,7 +25,9 @@ impl TriggerTarget {
             (Some(group), None) if queue.is_some() => Some(MessageGroup::Fixed(group)),
             (None, Some(path)) if queue.is_some() => Some(MessageGroup::Path(path)),
             _ => {
-                return Err(AdminError::invalid("among the targets, only a queue takes either a group or a group_path"));
+                return Err(AdminError::invalid(
+                    "among the targets, only a queue takes either a group or a group_path",
+                ));
             }
         };
         let to = match (topic, queue, exchange, webhook) {
