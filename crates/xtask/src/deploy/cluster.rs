@@ -43,6 +43,10 @@ fn chart(workspace: &Workspace, helm: &Path) -> Result<(), String> {
         ("externalAccess.enabled=true,externalAccess.host=a,extraEnv[0].name=POLYLOG_CONFIG", "the settings file"),
         ("externalAccess.enabled=true,externalAccess.host=a,settings.config=a.toml", "the settings file"),
         ("externalAccess.enabled=true,externalAccess.host=a:9094", "takes no port"),
+        ("pools.hot.firstNodeId=2", "shares a node id"),
+        ("autoscaling.enabled=true,pools.hot.firstNodeId=5", "shares a node id"),
+        ("pools.a-name-that-leaves-no-place-for-the-hash.firstNodeId=100", "more than 52 characters"),
+        ("settings.kafka.bind=a", "is nested"),
     ] {
         if !helm(&format!("template --set {values}")).is_err_and(|why| why.contains(words)) {
             return Err(format!("the chart does not refuse {values} with the words {words:?}"));

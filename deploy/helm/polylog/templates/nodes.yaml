@@ -30,13 +30,25 @@
 {{- $_ := set $settings "rocketmq.vip_bind" "0.0.0.0:9874" }}
 {{- end }}
 {{- $sets := list (dict "name" $name "pool" "" "values" .Values) }}
-{{- $firstIds := list 0 }}
 {{- range $pool, $values := .Values.pools }}
-{{- $firstId := int (required (printf "Give the pool %s a firstNodeId, such as 100" $pool) $values.firstNodeId) }}
-{{- if has $firstId $firstIds }}{{ fail (printf "The pool %s shares its firstNodeId with other nodes" $pool) }}{{ end }}
-{{- $firstIds = append $firstIds $firstId }}
+{{- $_ := required (printf "Give the pool %s a firstNodeId, such as 100" $pool) $values.firstNodeId }}
 {{- $own := mergeOverwrite (deepCopy $.Values) $values }}
 {{- $sets = append $sets (dict "name" (printf "%s-%s" $name $pool) "pool" $pool "values" $own) }}
+{{- end }}
+{{- $nodeIds := list }}
+{{- range $set := $sets }}
+{{- $firstId := int (ternary $set.values.firstNodeId 0 (ne $set.pool "")) }}
+{{- $autoscaling := $set.values.autoscaling }}
+{{- range until (int (ternary $autoscaling.replicasMax $set.values.replicas $autoscaling.enabled)) }}
+{{- if has (add $firstId .) $nodeIds }}{{ fail (printf "The pool %s shares a node id with other nodes: change its firstNodeId" $set.pool) }}{{ end }}
+{{- $nodeIds = append $nodeIds (add $firstId .) }}
+{{- end }}
+{{- /* Kubernetes adds a hash to this name for a label of at most 63 characters, and otherwise starts no pod. */}}
+{{- if gt (len $set.name) 52 }}{{ fail (printf "The name %s has more than 52 characters: shorten the release's or the pool's name" $set.name) }}{{ end }}
+{{- if kindIs "float64" $set.values.image.tag }}{{ fail "Put image.tag in quotes" }}{{ end }}
+{{- range $key, $value := $set.values.settings }}
+{{- if kindIs "map" $value }}{{ fail (printf "settings.%s is nested: write each name as one key, and escape its dots in --set" $key) }}{{ end }}
+{{- end }}
 {{- end }}
 {{- if $external.enabled }}{{ include "polylog.external" (list $ $sets) }}{{ end }}
 {{- range $set := $sets }}
