@@ -225,7 +225,7 @@ async fn scan(
                 Header::read(&chunk).filter(|it| (1..=chunk.len()).contains(&it.bytes)).ok_or_else(malformed)?;
             let mut end = header.base_offset.0.max(from);
             let next = header.next_offset().0.max(from);
-            // The broker stores compressed batches unchecked.
+            // Imports, and Produce before 0.3.0, store compressed batches unchecked.
             let Ok(inflated) = batch::inflate(&chunk.split_to(header.bytes), &header) else { return Ok(end..next) };
             for record in Records::of(&inflated, &header) {
                 let Ok(record) = record else { return Ok(end..next) };

@@ -11,6 +11,8 @@ use head_rocketmq::remoting::wire::stored;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
 use serde_json::{Value, json};
+use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const PUT_TOPIC: i32 = 17;
@@ -387,12 +389,34 @@ fn a_topics_reader_is_audited_and_cannot_discard_and_force_undoes_a_discard() {
     assert_eq!((run(&broker, "redrive", &forced), returned_keys(&broker)), (json!({ "sent": 1 }), vec![json!("0")]));
 }
 
+/// Gives the broker a batch that no reader can decompress, as versions before 0.3.0 accepted it from a producer.
+///
+/// Adding CRC-32C's own polynomial to the gzip header changes neither the batch's checksum nor that of its frame.
+fn damage_gzip_in_wal(broker: &mut Broker) {
+    const GZIP_HEADER: [u8; 8] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0];
+    const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+    broker.node.kill();
+    let mut damaged_count = 0;
+    for slot in std::fs::read_dir(broker.dir.data().join("wal/00")).unwrap() {
+        let file = std::fs::File::options().read(true).write(true).open(slot.unwrap().path()).unwrap();
+        let mut start = Vec::new();
+        (&file).take(512 * 1024).read_to_end(&mut start).unwrap();
+        if let Some(at) = start.windows(GZIP_HEADER.len()).position(|bytes| bytes == GZIP_HEADER) {
+            let damaged: Vec<u8> = GZIP_HEADER.iter().zip(POLYNOMIAL).map(|(byte, term)| byte ^ term).collect();
+            file.write_all_at(&damaged, at as u64).unwrap();
+            damaged_count += 1;
+        }
+    }
+    assert_eq!(damaged_count, 1);
+    broker.node = Node::start(&broker.dir.data());
+}
+
 #[test]
 fn a_redrive_inflates_little_at_once_and_passes_an_unreadable_batch() {
-    let broker = Broker::start();
+    let mut broker = Broker::start();
     lose(&broker, 0..1, 1, None);
-    // This batch inflates beyond the permitted ratio.
-    lose(&broker, 1..2, 16 << 20, Some(Compression::Zstd));
+    lose(&broker, 1..2, 1 << 10, Some(Compression::Gzip));
+    damage_gzip_in_wal(&mut broker);
     (2..26).for_each(|key| lose(&broker, key..key + 1, 4 << 20, Some(Compression::Lz4)));
     lose(&broker, 26..27, 1, None);
     let (outcomes, grown_bytes) = broker.growth(|| run(&broker, "redrive", &lost()));
