@@ -539,7 +539,23 @@ pub fn check_value(catalog: &Catalog, has_bucket: bool, name: &str, value: Optio
 /// inheriting, because the default policy would delete its old records.
 pub fn defaults_for(settings: &TopicSettings, defaults: &Defaults) -> Defaults {
     let is_foreign = settings.is_queue || settings.is_indexed || settings.sources().next().is_some();
-    if is_foreign && settings.compaction.is_none() { defaults.without(topic::CLEANUP_POLICY) } else { defaults.clone() }
+    if is_foreign && settings.compaction.is_none() { defaults.with_cleanup_policy(None) } else { defaults.clone() }
+}
+
+/// The broker's defaults for a topic whose own configs a client changes.
+///
+/// A topic may have missed a change of `log.cleanup.policy`, for example while it was deleted. Either policy deletes
+/// records that the other keeps, so the change of an unrelated config must not switch the policy.
+pub fn defaults_at_change(settings: &TopicSettings, defaults: &Defaults) -> Defaults {
+    match TopicConfig::stored(&settings.stored).given_value(topic::CLEANUP_POLICY) {
+        Some(_) => defaults_for(settings, defaults),
+        None => defaults.with_cleanup_policy(cleanup_policy(settings)),
+    }
+}
+
+/// The policy that the topic has set or inherited. `None` stands for Kafka's own default.
+pub fn cleanup_policy(settings: &TopicSettings) -> Option<&str> {
+    settings.in_force().find(|(name, _)| *name == topic::CLEANUP_POLICY).map(|(_, policy)| policy)
 }
 
 /// The shard and command that create a topic. `random` becomes the topic's id.

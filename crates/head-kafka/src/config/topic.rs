@@ -314,14 +314,16 @@ impl Defaults {
         TABLE.iter().any(|definition| definition.is_implemented() && definition.broker_name == Some(broker_setting))
     }
 
-    /// These defaults, but for the topic config `name`.
+    /// These defaults with another cleanup policy. `None` stands for Kafka's own default.
     #[must_use]
-    pub fn without(&self, name: &str) -> Defaults {
-        let mut others = self.clone();
-        if self.0.contains_key(name) {
-            Arc::make_mut(&mut others.0).remove(name);
-        }
-        others
+    pub fn with_cleanup_policy(&self, policy: Option<&str>) -> Defaults {
+        let mut changed = self.clone();
+        let values = Arc::make_mut(&mut changed.0);
+        match policy {
+            Some(policy) => values.insert(CLEANUP_POLICY, (policy.into(), Source::AllBrokers)),
+            None => values.remove(CLEANUP_POLICY),
+        };
+        changed
     }
 }
 

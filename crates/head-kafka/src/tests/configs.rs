@@ -443,6 +443,25 @@ fn the_brokers_cleanup_policy_and_timestamps_reach_kafkas_topics_and_spare_dead_
 }
 
 #[test]
+fn a_topic_that_missed_a_change_of_the_brokers_policy_keeps_and_reports_its_own() {
+    let mut client = clients().next().unwrap();
+    assert_eq!(change(&mut client, BROKER, "", &[("log.cleanup.policy", SET, Some("compact"))]), 0);
+    client.make_topic("t", 1);
+    let who = client.kernel.ctx.as_system();
+    let topic = |client: &Client| client.kernel.catalog().by_name(&who, "t").unwrap().clone();
+    let compacted = topic(&client).settings.clone();
+    assert_eq!(change(&mut client, BROKER, "", &[("log.cleanup.policy", DELETE, None)]), 0);
+    // A restore brings such settings back.
+    let alter = AlterTopic { settings: compacted, ..crate::map::unaltered(&topic(&client)) };
+    let home_shard = client.kernel.catalog().home_shard(who.namespace);
+    assert!(matches!(client.call_shard(home_shard, Command::AlterTopic(alter)), Reply::Altered(Ok(_))));
+
+    assert_eq!(change(&mut client, TOPIC, "t", &[("max.message.bytes", SET, Some("500"))]), 0);
+    assert!(topic(&client).settings.compaction.is_some());
+    assert_eq!(value(&mut client, TOPIC, "t", "cleanup.policy"), some("compact", 3));
+}
+
+#[test]
 fn a_broker_config_without_effect_is_refused_in_words() {
     let mut client = clients().next().unwrap();
     let answer = client.call(1, &change_request(BROKER, "0", &[("max.connections", SET, Some("5"))]));

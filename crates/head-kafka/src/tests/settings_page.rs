@@ -35,8 +35,10 @@ The broker's configs in the table above can change at runtime, for one broker's 
 to existing and future topics without an override. The response to a change arrives once every topic is updated. After a
 disconnect or crash in between, a topic catches up at the next change to a default or to that topic.
 
-`log.cleanup.policy` never starts the compaction of an AMQP stream, a RocketMQ topic or a topic that has got dead
-letters. A topic that AMQP or RocketMQ creates takes the broker's configs only at its first change.
+`log.cleanup.policy` never starts the compaction of an AMQP stream, a RocketMQ topic, a topic that has got dead letters,
+or a topic that a recording or an SQL job creates. **It does reach every other topic without a policy of its own,** also
+a trigger's target, and a recording's or a job's topic from before 0.3.0. A restored topic keeps its former policy until
+a default changes again. A topic that AMQP or RocketMQ creates takes the other defaults only at its first change.
 
 These further configs can change at runtime:
 

@@ -265,7 +265,7 @@ impl ConfigChanges {
         let config = TopicConfig::of(&given).map_err(|message| (ErrorCode::InvalidConfig, message))?;
         let allowed = map::check_format(catalog.format(), &config, Some(&topic.settings));
         allowed.map_err(|message| (ErrorCode::InvalidConfig, message))?;
-        let config = config.under(&map::defaults_for(&topic.settings, defaults));
+        let config = config.under(&map::defaults_at_change(&topic.settings, defaults));
         Ok(map::alter(&catalog, &task.who(), topic, &config, self.validate_only))
     }
 

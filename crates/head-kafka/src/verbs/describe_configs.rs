@@ -179,8 +179,6 @@ impl Rows<'_> {
 
     fn topic(&self, settings: &TopicSettings, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
         let config = TopicConfig::stored(&settings.stored);
-        // Some topics do not take the broker's policy (`map::defaults_for`), and the answer must not claim it for them.
-        let has_policy = settings.in_force().any(|(name, _)| name == topic::CLEANUP_POLICY);
         let wanted = topic::TABLE.iter().filter(|definition| self.wants(definition.name));
         let row = |definition: &Definition| {
             let mut values = Vec::new();
@@ -188,9 +186,16 @@ impl Rows<'_> {
                 values.push((definition.name, Text::from(value), Source::Topic));
             }
             let broker_name = definition.broker_name;
-            if let Some(name) = broker_name.filter(|_| has_policy || definition.name != topic::CLEANUP_POLICY) {
+            if let Some(name) = broker_name {
                 values.extend(given.broker.get(name).map(|value| (name, value.clone(), Source::Broker)));
                 values.extend(given.all_brokers.get(name).map(|value| (name, value.clone(), Source::AllBrokers)));
+            }
+            // Not every topic has the broker's present policy (`map::defaults_for`, `map::defaults_at_change`).
+            if let (topic::CLEANUP_POLICY, Some(name)) = (definition.name, broker_name)
+                && values.first().map(|(_, value, _)| value.as_str()) != map::cleanup_policy(settings)
+            {
+                let in_force = map::cleanup_policy(settings).map(|value| (name, Text::from(value), Source::AllBrokers));
+                values = Vec::from_iter(in_force);
             }
             values.extend(default_of(definition, broker_name));
             self.row(definition, false, values)

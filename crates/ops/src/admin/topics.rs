@@ -247,8 +247,10 @@ impl Admin {
         let dialect = self.host.log_dialect();
         dialect.check_topic_name(&scope, name)?;
         let partition_count = change.partition_count.unwrap_or_else(|| dialect.default_partition_count());
-        let settings = settings_after(&scope, None, change.settings.unwrap_or_default(), partition_count).await?;
-        let settings = TopicSettings { is_indexed: change.indexed.unwrap_or(settings.is_indexed), ..settings };
+        // The kind of topic decides which of the broker's defaults it inherits.
+        let blank = TopicSettings { is_indexed: change.indexed.unwrap_or_default(), ..TopicSettings::default() };
+        let settings =
+            settings_after(&scope, Some(&blank), change.settings.unwrap_or_default(), partition_count).await?;
         declare(&scope, name, settings, partition_count).await
     }
 

@@ -19,6 +19,8 @@ use std::sync::Arc;
 use topics::{Broker, Catalog, Columns, Declared, EventTime, Origin, Relation, SystemColumn, escape, failure_of};
 
 const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+/// The broker's default may be compaction, which would keep only the last row of each key.
+const APPEND_ONLY: &[(&str, &str)] = &[("cleanup.policy", "delete")];
 /// A shorter epoch would mostly wait for its own commit, and a longer one would outlast its transaction.
 const EPOCHS_MS: std::ops::RangeInclusive<u64> = 50..=30_000;
 
@@ -248,9 +250,9 @@ impl NewJob {
             let schema_id = schema_id.ok_or_else(|| Failure::new("08P01", "the registry gave the schema no id"))?;
             recipe.encoding = Encoding::Avro { schema_id };
         }
-        let output_configs = if is_updating { COMPACTED } else { &[] };
+        let output_configs = if is_updating { COMPACTED } else { APPEND_ONLY };
         for (name, count, configs) in
-            [(&state, Some(1), COMPACTED), (&errors, Some(1), &[]), (&topic, partitions, output_configs)]
+            [(&state, Some(1), COMPACTED), (&errors, Some(1), APPEND_ONLY), (&topic, partitions, output_configs)]
         {
             // A user who may write an existing topic need not have the right to create that topic.
             if client.topic(name).is_err() {

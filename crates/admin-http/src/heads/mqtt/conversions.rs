@@ -288,10 +288,9 @@ async fn prepare_topic(admin: &Admin, scope: &Scope, name: &str, action: Action,
     if exists() {
         return Ok(());
     }
-    match admin
-        .create_topic(&scope.name, name, TopicChange { partition_count: count, settings: None, indexed: None })
-        .await
-    {
+    // The broker's default may be compaction, which would keep only the last message of each device.
+    let settings = Some([("cleanup.policy".to_owned(), Some("delete".to_owned()))].into());
+    match admin.create_topic(&scope.name, name, TopicChange { partition_count: count, settings, indexed: None }).await {
         Err(AdminError { kind: ErrorKind::Conflict, .. }) if exists() => Ok(()),
         created => created,
     }

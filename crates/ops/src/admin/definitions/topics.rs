@@ -72,15 +72,18 @@ fn describe(row: &mut Value, settings: &TopicSettings) {
 async fn wanted_settings(scope: &Scope, object: &Object, current: Option<&Topic>) -> Result<TopicSettings> {
     let mut changes: SettingChanges = object.replacing("settings")?;
     changes.retain(|name, value| value.is_none() || !name.starts_with(FOREIGN_PREFIX));
-    let current = current.map(|topic| &topic.settings);
+    let is_indexed = object.row["indexed"] == true;
+    let sources: Vec<String> = parse(&object.row["sources"])?;
+    let sources = || sources.iter().map(String::as_str);
+    // The kind of a new topic decides which of the broker's defaults it inherits.
+    let blank = TopicSettings { is_indexed, ..TopicSettings::default() }.with_sources(sources());
+    let current = Some(current.map_or(&blank, |topic| &topic.settings));
     let settings = scope.host.log_dialect().topic_settings(scope, current, &topics::with_units(changes)).await?;
     let foreign = fields(&object.row["settings"]).filter(|(name, _)| name.starts_with(FOREIGN_PREFIX));
     let foreign = foreign.filter_map(|(name, value)| Some((name.as_str().into(), value.as_str()?.into())));
     let stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().chain(foreign).collect();
-    let is_indexed = object.row["indexed"] == true;
-    let sources: Vec<String> = parse(&object.row["sources"])?;
     let settings = TopicSettings { stored: stored.into_iter().collect(), is_indexed, ..settings };
-    Ok(settings.with_sources(sources.iter().map(String::as_str)))
+    Ok(settings.with_sources(sources()))
 }
 
 async fn compare(object: &mut Object) -> Result<Effect> {

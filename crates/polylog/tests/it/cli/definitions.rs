@@ -95,6 +95,21 @@ fn a_default_of_the_broker_acts_on_a_topic_without_becoming_its_own_setting() {
 }
 
 #[test]
+fn the_brokers_compaction_spares_the_topics_of_other_features() {
+    let cli = Cli::new();
+    cli.run("mqtt record a/# --to earlier").ok();
+    let topics = json!([{ "name": "indexed", "indexed": true }, { "name": "dead", "sources": ["indexed"] }]);
+    let configs = json!([{ "name": "log.cleanup.policy", "value": "compact" }]);
+    apply(&cli, "--prune --yes", json!({ "kafka_configs": configs })).ok();
+    apply(&cli, "--yes", json!({ "topics": topics })).ok();
+    cli.run("mqtt record b/# --to later").ok();
+    cli.http(r#"PUT /v1/topics/created {"indexed":true}"#);
+    for topic in ["earlier", "later", "indexed", "dead", "created"] {
+        cli.run_with(&format!("produce {topic}"), "no key\n").ok();
+    }
+}
+
+#[test]
 fn changes_that_are_harmless_alone_cost_no_message_together() {
     let cli = Cli::new();
     let policy = |name, pattern, length_max, priority| {
