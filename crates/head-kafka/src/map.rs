@@ -139,7 +139,7 @@ pub struct PreparedPublish {
     pub refusal: Option<Box<PublishError>>,
 }
 
-/// The bytes that one request may decompress on the connection's thread, which takes 2 ms with zstd and 7 with gzip.
+/// The bytes that one request may decompress on the connection's thread. Other connections wait meanwhile.
 /// With their default settings, most clients send at most half of that. The shards validate the rest of a request.
 pub const INFLATED_HERE_MAX: usize = 2 * 1024 * 1024;
 
