@@ -29,6 +29,7 @@ pub enum CoordinatorNumber {
     Ancestries = kernel::tables::histories::ANCESTRIES,
     KeptTrims = kernel::tables::kept::KEPT_TRIMS,
     KeptOffsets = kernel::tables::kept::KEPT_OFFSETS,
+    Deduplication = kernel::tables::deduplication::DEDUPLICATION,
     Clock = kernel::tables::clock::CLOCK,
     AccountUsage = kernel::tables::account_usage::ACCOUNT_USAGE,
     Schemas = 150,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Plugs HTTP into a node.
 
-use crate::sqs::Deduplicator;
+use crate::sqs::Sequencer;
 use crate::{Session, Settings};
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
@@ -35,7 +35,7 @@ impl Head for Web {
     }
 
     fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
-        vec![Box::<Deduplicator>::default()]
+        vec![Box::<Sequencer>::default()]
     }
 
     fn open(&self, peer: &Peer) -> Session {

@@ -7,6 +7,7 @@
 //! parameter subject                   header `subject`, if it differs from the key
 //! Content-Type, Content-Encoding      headers `content-type`, `content-encoding`
 //! traceparent, tracestate             headers of the same names
+//! Idempotency-Key                     header `idempotency-key`
 //! Polylog-Header-NAME                 header NAME, in lowercase
 //! nothing yet                         header `http`, always first and empty
 //! ```

@@ -499,12 +499,12 @@ pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&
     catalog.alike(who, name)
 }
 
-/// Refuses a wait, early replies or a new pool before their format.
+/// Refuses a wait, early replies, deduplication or a new pool before their format.
 ///
 /// A home shard of the previous version would store the pool without checking a right.
 pub fn check_format(format: &FormatGate, config: &TopicConfig, current: Option<&TopicSettings>) -> Result<(), String> {
-    if let Some(setting) = kernel::limits::overload::newer_setting(config.given()) {
-        format.require(Format::V4, setting)?;
+    if let Some((needed, setting)) = kernel::limits::overload::newer_setting(config.given()) {
+        format.require(needed, setting)?;
     }
     let pool = pools::named_in(config.given());
     if pool.is_none() || pool == current.and_then(|settings| pools::named_in(&settings.stored)) {

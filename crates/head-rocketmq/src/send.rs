@@ -16,13 +16,14 @@ use crate::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
 use crate::traffic::{Event, Stored};
 use bytes::Bytes;
 use kernel::api::command::{Ack, Publish};
+use kernel::api::deduplication::Position;
 use kernel::api::error::PublishError;
-use kernel::api::queue::{Attributes, Promise, Recall, Route};
+use kernel::api::queue::{Atomic, Attributes, Promise, Recall, Route};
 use kernel::auth::Action;
 use kernel::{Command, Ctx, Reply, limits::overload};
 use model::batch::Builder;
 use model::planted::{Bug, planted};
-use model::{PartitionId, base64};
+use model::{Offset, PartitionId, base64};
 
 /// The kernel's limit on the id of a delayed record.
 const ID_BYTES_MAX: usize = 255;
@@ -30,11 +31,21 @@ const ID_BYTES_MAX: usize = 255;
 /// A durable message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sent {
-    /// 0 for a delayed or half message, which gets its offset later.
+    /// The queue's id. A duplicate has the queue of the first message, whichever queue its send has named.
+    pub queue: u32,
+    /// 0 for a message that gets its offset later, such as a delayed or half message.
     pub offset: u64,
     pub physical_offset: u64,
     /// Set for a delayed message that has an id.
     pub recall_handle: Option<String>,
+}
+
+impl Sent {
+    fn at(topic: &Topic, Position { partition: queue, offset }: Position) -> Result<Sent, Error> {
+        let Some(Offset(offset)) = offset else { return Ok(Sent { queue, ..Sent::default() }) };
+        let physical_offset = ids::physical_offset(topic.queue(queue)?.partition, offset);
+        Ok(Sent { queue, offset, physical_offset, recall_handle: None })
+    }
 }
 
 /// The moment at which consumers may see a message.
@@ -125,7 +136,7 @@ pub(crate) fn delayed_route(
 impl Broker {
     /// Stores one message. A half message needs the properties `UNIQ_KEY` and `PGROUP`.
     pub async fn send(&self, topic: &Topic, queue: u32, message: Message) -> Result<Sent, Error> {
-        let partition = topic.queue(queue)?.partition;
+        topic.queue(queue)?;
         check_labels(topic, &message)?;
         let timing = Timing::of(&message, &self.settings, self.now().wall_ms)?;
         // Consumers count their retries beyond the last level, and mean the last delay.
@@ -136,22 +147,47 @@ impl Broker {
             self.ctx.refused(format_args!("topic {}", topic.name()), delays::LEVELS_SETTING, outcome);
         }
         match timing {
-            Timing::Now => {
-                let offset = self.append(topic, queue, &[message]).await?;
-                Ok(Sent { offset, physical_offset: ids::physical_offset(partition, offset), recall_handle: None })
-            }
+            Timing::Now => self.append(topic, queue, &[message]).await?.pop().ok_or_else(Error::unexpected),
             Timing::After(delay) => self.delay(topic, queue, message, Some(delay)).await,
             Timing::AtCommit(_) => self.prepare(topic, queue, message).await,
         }
     }
 
-    /// Appends checked messages as one batch, whatever their timing. Returns the first offset.
-    pub async fn append(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<u64, Error> {
+    /// Stores checked messages together, whatever their timing. Returns one result for each message.
+    pub async fn append(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<Vec<Sent>, Error> {
         if topic.message_type() == "LITE" {
             Box::pin(self.copy_to_lite(topic, messages)).await?;
         }
         let began_us = self.now().mono_us;
-        self.append_batch(topic, queue, messages).await.inspect(|_| self.count_stored(Event::Sent, messages, began_us))
+        let positions = if topic.deduplicates() && !messages.is_empty() {
+            Box::pin(self.route_once(topic, queue, messages)).await?
+        } else {
+            let offsets = (self.append_batch(topic, queue, messages).await?..).take(messages.len());
+            offsets.map(|offset| Position { partition: queue, offset: Some(Offset(offset)) }).collect()
+        };
+        self.count_stored(Event::Sent, messages, began_us);
+        positions.into_iter().map(|position| Sent::at(topic, position)).collect()
+    }
+
+    /// Stores messages through the home shard, which knows the ids of all queues. A client retries at another queue.
+    async fn route_once(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<Vec<Position>, Error> {
+        let promise = if topic.is_answered { Promise::Answer } else { Promise::Storage };
+        let mut routes = Vec::with_capacity(messages.len());
+        for message in messages {
+            check_labels(topic, message)?;
+            let route = route(topic.name(), queue, message, self.now().wall_ms);
+            check_size_and_key(topic, message, route.batch.bytes().len())?;
+            routes.push(Route { promise, may_be_retry: true, ..route });
+        }
+        let command = Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() }));
+        match self.acting_as(topic.ctx.clone()).ask(self.home_shard(), command).await {
+            Reply::Stored(positions) => Ok(positions),
+            Reply::Committed(Ok(routed)) if routed.iter().any(|routed| routed.refused > 0) => Err(Error::Busy),
+            // The topic has just lost its window.
+            Reply::Committed(Ok(_)) => Ok(vec![Position { partition: queue, offset: None }; messages.len()]),
+            Reply::Committed(Err(error)) => Err(error.into()),
+            _ => Err(Error::unexpected()),
+        }
     }
 
     pub(crate) async fn append_batch(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<u64, Error> {
@@ -231,9 +267,7 @@ impl Broker {
         // This property marks the end of a lease. A resend would go to a queue that no pulling consumer reads.
         message.properties.remove(properties::DLQ_ORIGIN_TOPIC);
         let topic = self.dead_letter_topic(group).await?;
-        let offset = self.append(&topic, 0, &[message]).await?;
-        let physical_offset = ids::physical_offset(topic.queue(0)?.partition, offset);
-        Ok(Sent { offset, physical_offset, recall_handle: None })
+        self.append(&topic, 0, &[message]).await?.pop().ok_or_else(Error::unexpected)
     }
 
     /// Without a delay, the message still takes the way of a delayed message.
@@ -253,12 +287,13 @@ impl Broker {
         check_storable(topic, &message, route.batch.bytes().len())?;
         let sender = topic.sender(&message).map(Box::new);
         let promise = if topic.is_answered { Promise::Answer } else { Promise::Storage };
-        let route = Route { id, sender, promise, ..route };
+        let route = Route { id, sender, promise, may_be_retry: topic.deduplicates(), ..route };
         match self.acting_as(topic.ctx.clone()).ask(self.home_shard(), Command::Route(Box::new(route))).await {
             Reply::Routed(Ok(routed)) if routed.refused > 0 => Err(Error::Busy),
             Reply::Routed(Ok(_)) => {
                 self.count_stored(Event::SentDelayed, &[message], began_us);
-                Ok(Sent { recall_handle: handle.map(|one| one.write(self.settings.broker_name)), ..Sent::default() })
+                let recall_handle = handle.map(|one| one.write(self.settings.broker_name));
+                Ok(Sent { queue, recall_handle, ..Sent::default() })
             }
             Reply::Routed(Err(error)) => Err(error.into()),
             _ => Err(Error::unexpected()),
@@ -288,7 +323,7 @@ impl Broker {
         let began_us = self.now().mono_us;
         let (physical_offset, _) = self.coordinate_with(Verb::Prepare(half), batch.bytes()).await?;
         self.count_stored(Event::SentHalf, &[message], began_us);
-        Ok(Sent { physical_offset, ..Sent::default() })
+        Ok(Sent { queue, physical_offset, ..Sent::default() })
     }
 
     fn count_stored(&self, kind: Event, messages: &[Message], began_us: u64) {
@@ -316,6 +351,11 @@ fn check_storable(topic: &Topic, message: &Message, batch_bytes: usize) -> Resul
     if topic.message_type() == "LITE" && message.properties.get(properties::LITE_TOPIC).is_some() {
         return Err(Error::IllegalMessage("a message for a lite topic can have no delay or transaction".to_owned()));
     }
+    check_size_and_key(topic, message, batch_bytes)
+}
+
+/// Makes the checks of an append, which the kernel leaves out for a routed message.
+fn check_size_and_key(topic: &Topic, message: &Message, batch_bytes: usize) -> Result<(), Error> {
     let settings = topic.stored.settings();
     if batch_bytes > settings.batch_bytes_max as usize {
         return Err(PublishError::TooLarge { bytes_max: settings.batch_bytes_max }.into());

@@ -109,6 +109,12 @@ impl Shape {
 }
 
 impl Topic {
+    /// True if a retried send is stored once. A group's own topics get the same message again on purpose.
+    pub fn deduplicates(&self) -> bool {
+        kernel::api::deduplication::window_ms(&self.stored.settings().stored).is_some()
+            && ![DEAD_LETTER_PREFIX, RETRY_PREFIX].iter().any(|prefix| self.name().starts_with(prefix))
+    }
+
     /// Looks a topic up, and checks the user's rights and the topic's own permission.
     pub fn find(catalog: &Catalog, ctx: &Arc<Ctx>, name: &str, action: Action) -> Result<Topic, Error> {
         if !copies::is_open(ctx, name, action, Ctx::may) {

@@ -73,7 +73,7 @@ stores! {
     KafkaConfigs => [DynamicConfig],
     RocketMq => [BrokerSetting, SubscriptionGroup, NameServerValue, GroupOffset],
     MqttSessions => [Session, RetainedMessage],
-    Sqs => [DeduplicationId],
+    Deduplication | Sqs => [DeduplicationId],
     Transactions => [TransactionalId],
     Jobs => [Job],
     Schemas => [Subject, SchemaConfig],

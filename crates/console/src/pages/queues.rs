@@ -200,6 +200,9 @@ fn settings(view: &View, queue: &Queue) -> Markup {
     if let Some(wait_ms) = queue.overload_wait_ms {
         details.push((("Longest wait under overload", "过载时最长等待"), html! { (wait_ms) " ms" }));
     }
+    if let Some(window_ms) = queue.deduplication_window_ms {
+        details.push((("Deduplication window", "去重窗口"), html! { (window_ms) " ms" }));
+    }
     if !attributes.is_empty() || !tags.is_empty() {
         details.push((("SQS attributes", "SQS 属性"), pairs(&attributes, SQS)));
         details.push((("Tags", "标签"), pairs(&tags, SQS_TAG)));

@@ -146,6 +146,7 @@ fn event(view: &View, step: &TraceStep) -> Markup {
         "acknowledged" => (Tone::Good, ("Acknowledged", "已确认")),
         "released" => (Tone::Warn, ("Returned", "已退回")),
         "rejected" => (Tone::Bad, ("Rejected", "已拒绝")),
+        "duplicate" => (Tone::Idle, ("Published again, not stored", "重复发布，未存储")),
         "expired" => (Tone::Bad, ("Expired", "已过期")),
         "purged" => (Tone::Bad, ("Purged", "已清空")),
         "exhausted" => (Tone::Bad, ("Out of retries", "重试耗尽")),

@@ -41,8 +41,9 @@ use contract::{Activity, RequestIds, Served};
 use driver::NACKED;
 use kernel::api::check::{Check, Rejection};
 use kernel::api::command::{self};
+use kernel::api::deduplication;
 use kernel::api::error::PublishError;
-use kernel::api::queue::{self, Atomic, Credit, Lease, Promise, QueueError, Routed, Settle, SettleAction};
+use kernel::api::queue::{self, Atomic, Credit, Lease, Promise, QueueError, Route, Routed, Settle, SettleAction};
 use kernel::catalog::Topic;
 use kernel::ledger::queue::ConsumerId;
 use kernel::telemetry::drops::DropReason;
@@ -474,6 +475,7 @@ impl Connection {
         if request_id.confirm.is_some() {
             route.promise = Promise::Answer;
         }
+        route.may_be_retry = true;
         let log = self.open_topic.take().map(|topic| Box::new((topic, route.batch.clone())));
         let asked = PendingReply::Publish { request_id, exchange: route.topic.clone(), returned, log };
         self.ask(Command::Route(Box::new(route)), asked);
@@ -485,6 +487,14 @@ impl Connection {
         let Some(placement) = topic.partitions.get(at) else {
             return self.published(now, request_id, Outcome::Accepted);
         };
+        if deduplication::window_ms(&topic.settings.stored).is_some() {
+            // A retry comes over another connection, and so chooses another partition. The home shard knows all ids.
+            let plain = Route::plain("".into(), vec![topic.name.to_string().into()], batch, crate::ORIGIN);
+            let promise = if request_id.confirm.is_some() { Promise::Answer } else { Promise::Storage };
+            let route = Route { partition: Some(at as u32), promise, may_be_retry: true, ..plain };
+            let asked = PendingReply::Publish { request_id, exchange: "".into(), returned: None, log: None };
+            return self.ask(Command::Route(Box::new(route)), asked);
+        }
         // Every record has a key: the topic's name or the `x-key` header.
         let partition = placement.partition;
         let has_keys = true;
@@ -544,7 +554,7 @@ impl Connection {
             if let Err(refusal) = self.write(now, publish) {
                 return self.fail_commit(now, channel, leases, refusal);
             }
-            routes.extend(self.writer.finish());
+            routes.extend(self.writer.finish().map(|route| Route { may_be_retry: true, ..route }));
         }
         let atomic = Atomic { routes, settles };
         let publishes = publishes.into_iter().map(|publish| (publish.method, publish.content)).collect();

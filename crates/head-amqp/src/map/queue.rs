@@ -12,6 +12,7 @@ use crate::errors::{BadArgument, Compared, Object, QueueType, Refusal};
 use crate::wire::methods::QueueDeclare;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::api::command::TopicSettings;
+use kernel::api::deduplication;
 use kernel::api::queue::{DeadLetter, Lifetime, QueueSettings};
 use kernel::ledger::queue::{self, DelayedRetry, Overflow};
 use kernel::limits::overload;
@@ -27,6 +28,7 @@ pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 pub(super) const RETENTION_MS: &str = "x-retention-ms";
 pub(super) const ORDER_BY_KEY: &str = "x-order-by-key";
 pub(super) const OVERLOAD_WAIT_MS: &str = "x-overload-wait-ms";
+pub(super) const DEDUPLICATION_WINDOW_MS: &str = "x-deduplication-window-ms";
 pub(super) const RETRY_TYPE: &str = "x-delayed-retry-type";
 pub(super) const RETRY_MIN: &str = "x-delayed-retry-min";
 pub(super) const RETRY_MAX: &str = "x-delayed-retry-max";
@@ -102,6 +104,20 @@ pub(super) fn one_of(value: &Value, known: &[&str], word: &'static str) -> Resul
     text(value, &Table::EMPTY)?;
     let Value::String(value) = value else { return Ok(()) };
     if known.iter().any(|known| known.as_bytes() == value) { Ok(()) } else { Err(BadArgument::Word(word)) }
+}
+
+pub(super) fn deduplication_window(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
+    positive(value, arguments)?;
+    match integer(value)? {
+        above if above > deduplication::WINDOW_MS_MAX.into() => Err(BadArgument::AboveMax(above)),
+        _ => Ok(()),
+    }
+}
+
+/// An earlier version has stored this argument without a check.
+fn window_ms(arguments: &Table) -> Option<u32> {
+    let value = arguments.get(DEDUPLICATION_WINDOW_MS).filter(|value| deduplication_window(value, arguments).is_ok());
+    u32::try_from(value?.as_integer()?).ok()
 }
 
 pub(super) fn dead_letter_key(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
@@ -220,6 +236,9 @@ pub fn settings(
             return Err(Refusal::Property { property, queue: Box::new(queue.clone()) });
         }
     }
+    if !is_durable && window_ms(arguments).is_some() {
+        return Err(wrong(DEDUPLICATION_WINDOW_MS, BadArgument::Word("needs_a_durable_queue")));
+    }
     let applied = policies.of_queue(declare.queue.as_bytes(), queue_type);
     if queue_type == QueueType::Stream {
         return Ok(DeclaredSettings::Log(log_settings(arguments, &applied)));
@@ -299,6 +318,7 @@ pub(super) fn made(
             order_by_key,
             overload_wait_ms: wait_ms(&arguments),
             delayed_retry: delayed_retry(&arguments).filter(|_| is_quorum),
+            deduplication_window_ms: window_ms(&arguments).filter(|_| life == Lifetime::Durable),
         }),
         dead_letter,
         stored: declared.detached().into_bytes(),
@@ -362,6 +382,8 @@ const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
 const DECLARED: [&str; 2] = ["declared.retention.ms", "declared.retention.bytes"];
 /// The stream's own wait under overload, while a policy lowers that wait.
 const DECLARED_WAIT: &str = "declared.overload.wait.ms";
+/// The same for the deduplication window.
+const DECLARED_WINDOW: &str = "declared.deduplication.window.ms";
 /// The known arguments of the declaration in base64, because tools compare a stream's arguments with their own.
 const ARGUMENTS: &str = "declared.arguments";
 
@@ -373,6 +395,7 @@ fn log_settings(arguments: &Table, applied: &Applied<'_>) -> TopicSettings {
     if known.raw().count() > 1 {
         stored.push((ARGUMENTS.into(), base64::write(known.as_bytes()).into()));
     }
+    stored.extend(window_ms(arguments).map(|ms| (deduplication::WINDOW.into(), ms.to_string().into())));
     stored.extend(wait_ms(arguments).map(|wait_ms| (overload::WAIT.into(), wait_ms.to_string().into())));
     let settings = TopicSettings {
         retention_ms: None,
@@ -395,23 +418,24 @@ fn kept(settings: &TopicSettings, declared: Retention, applied: &Applied<'_>) ->
     if kept != declared {
         stored.extend(DECLARED.map(Arc::from).into_iter().zip(declared.told()));
     }
-    cap_wait(&mut stored, wait_ms(&applied.settings()));
+    cap(&mut stored, [overload::WAIT, DECLARED_WAIT], wait_ms(&applied.settings()));
+    cap(&mut stored, [deduplication::WINDOW, DECLARED_WINDOW], window_ms(&applied.settings()));
     let retention_ms = kept.age_ms;
     let retention_bytes = kept.bytes;
     TopicSettings { retention_ms, retention_bytes, stored: stored.into_iter().collect(), ..settings.clone() }
 }
 
-/// Lowers a stream's wait under overload to that of its policies, or restores the stream's own wait.
-fn cap_wait(stored: &mut BTreeMap<Arc<str>, Arc<str>>, by_policy_ms: Option<u32>) {
-    let current = stored.remove(overload::WAIT);
-    let own = stored.remove(DECLARED_WAIT).or(current).filter(|own| !own.is_empty());
+/// Lowers one of a stream's times to that of its policies, or restores the stream's own time.
+fn cap(stored: &mut BTreeMap<Arc<str>, Arc<str>>, [name, declared_name]: [&str; 2], by_policy_ms: Option<u32>) {
+    let current = stored.remove(name);
+    let own = stored.remove(declared_name).or(current).filter(|own| !own.is_empty());
     let own_ms = own.as_ref().and_then(|own| own.parse::<u32>().ok());
     match by_policy_ms.filter(|by_policy_ms| own_ms.is_none_or(|own_ms| *by_policy_ms < own_ms)) {
-        Some(wait_ms) => {
-            stored.insert(overload::WAIT.into(), wait_ms.to_string().into());
-            stored.insert(DECLARED_WAIT.into(), own.unwrap_or_default());
+        Some(ms) => {
+            stored.insert(name.into(), ms.to_string().into());
+            stored.insert(declared_name.into(), own.unwrap_or_default());
         }
-        None => stored.extend(own.map(|own| (overload::WAIT.into(), own))),
+        None => stored.extend(own.map(|own| (name.into(), own))),
     }
 }
 

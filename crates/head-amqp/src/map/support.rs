@@ -6,7 +6,7 @@
 //!
 //! Source: the branch `v4.3.x` of `rabbitmq-server`. Each group names its modules.
 
-use super::queue::{self, ORDER_BY_KEY, OVERLOAD_WAIT_MS, RETRY_MAX, RETRY_MIN, RETRY_TYPE};
+use super::queue::{self, DEDUPLICATION_WINDOW_MS, ORDER_BY_KEY, OVERLOAD_WAIT_MS, RETRY_MAX, RETRY_MIN, RETRY_TYPE};
 use super::queue::{integer, not_negative, one_of, positive, text};
 use crate::errors::BadArgument;
 pub use crate::errors::QueueType;
@@ -207,6 +207,8 @@ pub static TABLE: &[Entry] = &[
         Implemented("Polylog only. Keeps each key in order. Such a queue has no priorities.")),
     row(Queue, OVERLOAD_WAIT_MS, ALL, LIMIT, queue::milliseconds,
         Implemented("Polylog only. Limits the wait of a publish under overload.")),
+    row(Queue, DEDUPLICATION_WINDOW_MS, ALL, LIMIT, queue::deduplication_window,
+        Implemented("Polylog only. A durable queue stores a retried publish once within this time.")),
     row(Exchange, "x-schema-subject", &[], BOTH, any,
         Implemented("Polylog only. Validates messages against this subject.")),
     row(Exchange, "x-schema-filters", &[], BOTH, any, Implemented("Polylog only. Maps routing patterns to subjects.")),

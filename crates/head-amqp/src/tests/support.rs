@@ -35,6 +35,8 @@ x-delayed-retry-min | I:5 | $ x-delayed-retry-type=S:all; put a; get; reject 1; 
 x-delayed-retry-max | I:50 | $ x-delayed-retry-type=S:all x-delayed-retry-min=I:5; put a; get; reject 1; wait 5; get; \
     reject 2; wait 9; get | get-empty
 x-order-by-key | t:true | $; put a; put b; get; get | get-empty
+x-deduplication-window-ms | I:5 | $; put a message_id=1; put a message_id=1; \
+    queue.declare queue=q passive=true | message_count=1
 x-priority | I:1 | ; consume c; consume d $; put a | consumer_tag=d
 x-stream-offset | S:first | ; put a; basic.qos prefetch_count=1; consume c $ | body a
 x-batch-size | I:2 | ; consume c $; put a; put b | body a
@@ -107,7 +109,10 @@ fn declared(queue_type: QueueType, arguments: &Table, policies: &Policies) -> De
 fn effect(queue_type: QueueType, arguments: &Table, policies: &Policies) -> String {
     match declared(queue_type, arguments, policies) {
         DeclaredSettings::Queue(settings) => format!("{:?}", QueueSettings { stored: Default::default(), ..settings }),
-        DeclaredSettings::Log(settings) => format!("{:?} {:?}", settings.retention_ms, settings.retention_bytes),
+        DeclaredSettings::Log(settings) => {
+            let window_ms = kernel::api::deduplication::window_ms(&settings.stored);
+            format!("{:?} {:?} {window_ms:?}", settings.retention_ms, settings.retention_bytes)
+        }
     }
 }
 

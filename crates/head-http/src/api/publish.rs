@@ -15,8 +15,9 @@ use contract::memory::REQUEST_WORK_BYTES;
 use contract::tasks::Task;
 use contract::tasks::TopicView;
 use kernel::api::command::Publish;
+use kernel::api::deduplication::{self, IDEMPOTENCY_KEY, Position};
 use kernel::api::error::PublishError;
-use kernel::api::queue::{Atomic, Attributes, Promise, QueueError, Route, Routed};
+use kernel::api::queue::{Atomic, Attributes, Promise, QueueError, Route};
 use kernel::auth::{Action, Sender};
 use kernel::{Command, Reply, limits::overload};
 use model::partitioner::place_of;
@@ -59,14 +60,18 @@ pub(super) async fn publish(
         let batch = record::batch_of(std::slice::from_ref(message), now_ms);
         let attributes = if topic.is_empty() { None } else { Attributes::of_first(&batch).map(Box::new) };
         let plain = Route::plain(topic, vec![key], batch, ORIGIN);
-        Route { attributes, delay_ms, insists_on_delay: delay_ms.is_some(), promise: Promise::Answer, ..plain }
+        let insists_on_delay = delay_ms.is_some();
+        Route { attributes, delay_ms, insists_on_delay, promise: Promise::Answer, may_be_retry: true, ..plain }
     };
+    let mut deduplicates = false;
     let routes: Vec<Route> = match to {
         Destination::Topic => {
             let topic = find_topic(call, &name, Action::Write)?;
             let indexes = partitions(call, &topic, &messages);
+            deduplicates = deduplication::window_ms(&topic.settings().stored).is_some();
             if let Some(index) = indexes.first().filter(|first| indexes.iter().all(|index| index == *first))
                 && delay_ms.is_none()
+                && !deduplicates
             {
                 return append(call, &topic, *index, messages).await;
             }
@@ -96,7 +101,13 @@ pub(super) async fn publish(
     let inputs = routes.iter().flat_map(|route| &route.attributes).map(|inputs| inputs.headers.len() * HEADER_BYTES);
     let _inputs = call.memory.try_charge(inputs.sum())?;
     let task = if to == Destination::Queue { sqs::queue::sender(call, &name) } else { call.task.clone() };
-    let routed = match submit(&task, routes).await? {
+    let routed = match submit(&task, routes, deduplicates).await {
+        Reply::Routed(routed) => routed.map(|routed| vec![routed]),
+        Reply::Committed(routed) => routed,
+        Reply::Stored(positions) => return Ok(stored(&positions)),
+        _ => return Err(Refusal::unexpected()),
+    };
+    let routed = match routed {
         Err(QueueError::NoTopic) if delay_ms.is_none() && GIVEN_EXCHANGES.contains(&&*name) => Vec::new(),
         Err(QueueError::NoTopic | QueueError::NoQueue) => return Err(Refusal::missing(to.object(&name))),
         Err(QueueError::Denied { .. }) => return Err(Refusal::lacks("write", to.object(&name))),
@@ -150,7 +161,14 @@ fn messages(request: Request, query: &Query) -> Result<Vec<Message>, Refusal> {
             shared.push((name.into(), value.into()));
         }
     }
-    let Some(events) = events else { return Ok(vec![Message { key, subject, headers: shared, body: request.body }]) };
+    let idempotency_key = request.header_values(IDEMPOTENCY_KEY).next().map(owned);
+    if idempotency_key.as_ref().is_some_and(|id| !(1..=NAME_BYTES_MAX).contains(&id.len())) {
+        return Err(Kind::Malformed.because(format!("an Idempotency-Key has 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    let Some(events) = events else {
+        shared.extend(idempotency_key.map(|id| (IDEMPOTENCY_KEY.into(), id)));
+        return Ok(vec![Message { key, subject, headers: shared, body: request.body }]);
+    };
     let is_free =
         |name: &Bytes, value: &Bytes| value.len() <= TRACE_BYTES_FREE && TRACE_HEADERS.iter().any(|it| name == it);
     let counted = shared.iter().filter(|(name, value)| !is_free(name, value));
@@ -158,13 +176,20 @@ fn messages(request: Request, query: &Query) -> Result<Vec<Message>, Refusal> {
     if events.len() * (header_bytes + key.as_ref().map_or(0, Bytes::len)) > SHARED_BYTES_MAX {
         return Err(Kind::BodyTooLarge.because("the key and the headers are too large for a batch of so many events"));
     }
-    let message = |event: Incoming| Message {
+    // The events of a batch need ids of their own, or each would be a reuse of the first event's id.
+    let id = |index: usize| match index {
+        0 => idempotency_key.clone(),
+        _ => idempotency_key.as_ref().map(|id| [id, format!("#{index}").as_bytes()].concat().into()),
+    };
+    let message = |(index, event): (usize, Incoming)| Message {
         key: key.clone().or(event.key),
         subject: subject.clone().or(Some(event.subject)),
-        headers: event.headers.into_iter().chain(shared.iter().cloned()).collect(),
+        headers: (event.headers.into_iter().chain(shared.iter().cloned()))
+            .chain(id(index).map(|id| (IDEMPOTENCY_KEY.into(), id)))
+            .collect(),
         body: event.body,
     };
-    Ok(events.into_iter().map(message).collect())
+    Ok(events.into_iter().enumerate().map(message).collect())
 }
 
 /// The partition of each message. The messages without a key stay together.
@@ -204,15 +229,27 @@ fn check_storable(topic: &TopicView, message: &Message, route: &Route) -> Result
     if topic.settings().compaction.is_some() && message.key.is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
 }
 
-async fn submit(task: &Task, routes: Vec<Route>) -> Result<Result<Vec<Routed>, QueueError>, Refusal> {
+/// Only an atomic group gets the positions of its records from a topic that deduplicates.
+async fn submit(task: &Task, routes: Vec<Route>, needs_positions: bool) -> Reply {
     let command = match <[Route; 1]>::try_from(routes) {
-        Ok([route]) => Command::Route(Box::new(route)),
-        Err(routes) if routes.is_empty() => return Ok(Ok(Vec::new())),
+        Ok([route]) if !needs_positions => Command::Route(Box::new(route)),
+        Ok(routes) => Command::Atomic(Box::new(Atomic { routes: routes.into(), settles: Vec::new() })),
+        Err(routes) if routes.is_empty() => return Reply::Committed(Ok(Vec::new())),
         Err(routes) => Command::Atomic(Box::new(Atomic { routes, settles: Vec::new() })),
     };
-    match task.ask(task.home_shard(), command).await {
-        Reply::Routed(routed) => Ok(routed.map(|routed| vec![routed])),
-        Reply::Committed(routed) => Ok(routed),
-        _ => Err(Refusal::unexpected()),
+    task.ask(task.home_shard(), command).await
+}
+
+/// The answer of a topic that deduplicates. Like [`append`], it has a position only if all messages follow each other.
+fn stored(positions: &[Position]) -> Response {
+    let count = positions.len();
+    let follows = |pair: &[Position]| {
+        pair[0].partition == pair[1].partition && pair[0].offset.map(|it| it.0 + 1) == pair[1].offset.map(|it| it.0)
+    };
+    match positions.first().filter(|_| positions.windows(2).all(follows)) {
+        Some(&Position { partition, offset: Some(offset) }) => {
+            Response::json(202, &json!({ "count": count, "partition": partition, "offset": offset.0 }))
+        }
+        _ => Response::json(202, &json!({ "count": count })),
     }
 }

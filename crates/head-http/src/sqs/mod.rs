@@ -20,7 +20,7 @@ mod record;
 pub mod table;
 pub mod wire;
 
-pub(crate) use coordinator::Deduplicator;
+pub(crate) use coordinator::Sequencer;
 pub use wire::is_sqs;
 
 use crate::errors::{Kind, Refusal};

@@ -80,6 +80,15 @@ pub const TABLE: &[Definition] = &[
         Implemented("true demands at least schema.validation=id."),
     ),
     Definition::new(
+        "deduplication.window.ms",
+        Some("0"),
+        Kind::Long(0, kernel::api::deduplication::WINDOW_MS_MAX as i64),
+        Implemented(
+            "A retried publish over AMQP, HTTP, MQTT or RocketMQ is stored once within this time; 0 is off. Kafka's \
+             producers have their own idempotence.",
+        ),
+    ),
+    Definition::new(
         "delete.retention.ms",
         Some("86400000"),
         Kind::Long(0, LONG),

@@ -16,7 +16,8 @@ fn behaviour(config: &TopicConfig) -> String {
     let stored = &settings.stored;
     let batches = BatchConfig::of(settings.in_force());
     let others = (settings.ack(), overload::wait_ms(stored), pools::named_in(stored), Check::of_topic("t", stored));
-    format!("{:?} {batches:?} {others:?}", TopicSettings { stored: [].into(), ..settings.clone() })
+    let window_ms = kernel::api::deduplication::window_ms(stored);
+    format!("{:?} {batches:?} {others:?} {window_ms:?}", TopicSettings { stored: [].into(), ..settings.clone() })
 }
 
 /// A valid value that is not the default.

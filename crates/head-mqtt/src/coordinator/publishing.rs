@@ -43,7 +43,7 @@ pub(super) fn route_of_retained(value: &Bytes, now_ms: u64) -> Option<Route> {
 pub(super) fn route_of(now_ms: u64, publish: &Publish<'_>) -> Route {
     let route = record::route(now_ms, &publish.message, publish.delay_s);
     let promise = if publish.is_answered { Promise::Answer } else { route.promise };
-    Route { client: Some(publish.client.into()), promise, ..route }
+    Route { client: Some(publish.client.into()), promise, may_be_retry: true, ..route }
 }
 
 impl Sessions {

@@ -230,6 +230,7 @@ impl Connection {
         let pending = self.track(now, first_ack, records.count() as u32, records.bytes());
         let mut route = Box::new(records.publish(key.into(), timing));
         route.client = Some(topic::client(&self.client_id));
+        route.may_be_retry = true;
         if route.promise == Promise::Storage && self.hears_refusals() {
             route.promise = Promise::Answer;
         }
@@ -310,7 +311,10 @@ impl Connection {
         match reason {
             // MQTT 3 acknowledges and drops a forbidden publish, as Mosquitto does. A close would repeat for ever.
             Reason::SUCCESS | Reason::NO_MATCHING_SUBSCRIBERS | Reason::NOT_AUTHORIZED => Ok(reason),
-            Reason::QUOTA_EXCEEDED | Reason::IMPLEMENTATION_SPECIFIC | Reason::TOPIC_NAME_INVALID
+            Reason::QUOTA_EXCEEDED
+            | Reason::IMPLEMENTATION_SPECIFIC
+            | Reason::TOPIC_NAME_INVALID
+            | Reason::PAYLOAD_FORMAT_INVALID
                 if self.encoder.is_v5() =>
             {
                 Ok(reason)

@@ -176,7 +176,8 @@ impl Registry {
         let mut message = self.half_message(namespace, number).ok_or_else(Error::unexpected)?;
         let delay = Delay::of(&message.properties, &self.declared, by.now.wall_ms)?;
         let route = send::delayed_route(&half.topic, half.queue, &mut message, delay, by.now.wall_ms);
-        let command = Command::Route(Box::new(Route { sender: sender_of(half), ..route }));
+        // A retried send leaves two half messages, and the producer's checker commits the other one too.
+        let command = Command::Route(Box::new(Route { sender: sender_of(half), may_be_retry: true, ..route }));
         self.publish_half(by.ctx.clone(), number, command);
         self.halves.committer = Some((by.ctx.connection, by.request_id));
         self.halves.is_delaying = delay.is_some();

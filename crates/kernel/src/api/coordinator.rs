@@ -335,6 +335,8 @@ pub struct Properties {
     /// Clients' ordinary traffic rewrites the definitions, as a reconnect does with a session. A failback then keeps
     /// only the new definitions as orphans, and not the changed ones.
     pub rewrites_definitions: bool,
+    /// The timer gets the queues' time, which never jumps, because the queues have written the deadlines.
+    pub follows_queue_clock: bool,
     /// The number of another coordinator that gets this coordinator's pairs as [`ShardChange::Followed`].
     pub follower: Option<u8>,
     /// Tells authorization which names hold the head's copies of other topics' records.
@@ -560,6 +562,8 @@ pub struct Decision {
     pub accounts: BTreeMap<Bytes, PaidBy>,
     /// The inline commands copy or release messages that the coordinator holds, and so pass a quota of stored bytes.
     pub moves_messages: bool,
+    /// The queue and the id of each message that the coordinator has kept out as a duplicate. The shard counts these.
+    pub duplicates: Vec<(model::PartitionId, Bytes)>,
 }
 
 /// The account of a key.

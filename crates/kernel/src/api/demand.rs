@@ -71,6 +71,7 @@ impl Reply {
             | Reply::Routed(_)
             | Reply::Moved(_)
             | Reply::Committed(_)
+            | Reply::Stored(_)
             | Reply::Uncommitted(_) => 0,
         }
     }

@@ -11,6 +11,7 @@ pub mod check;
 pub mod command;
 pub(crate) mod config;
 pub mod coordinator;
+pub mod deduplication;
 pub mod demand;
 pub mod effect;
 pub mod error;

@@ -195,7 +195,7 @@ pub enum BindTo {
 }
 
 /// Publishes records to an exchange. The reply waits until all durable destinations have them durably.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     /// Empty for the default topic.
     pub topic: Arc<str>,
@@ -217,7 +217,7 @@ pub struct Route {
     pub insists_on_delay: bool,
     /// The index of the partition of `topic` that stores the records, on any shard. `None` chooses by record key.
     /// An index that the topic lacks fails with [`QueueError::NoTopic`]. After a delay, the records get the time of
-    /// their append as their timestamp.
+    /// their append as their timestamp. With the default topic, the partition is of the topic that the key names.
     pub partition: Option<u32>,
     /// Names delayed records for a [`Recall`].
     pub id: Option<Bytes>,
@@ -228,6 +228,61 @@ pub struct Route {
     /// protocol cannot report that only some queues have refused, so its publishes are refused as a whole.
     pub client: Option<Arc<str>>,
     pub promise: Promise,
+    /// A client has published the records, and may have done so before: see [`crate::api::deduplication`]. The broker's
+    /// own copies, such as retries, dead letters and redrives, leave this false, and so are never duplicates. Outside
+    /// [`crate::Command::Route`], such a route has one record. No link carries `true` before format 5.
+    pub may_be_retry: bool,
+}
+
+impl BorshSerialize for Route {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        let Route {
+            topic,
+            keys,
+            attributes,
+            batch,
+            origin,
+            priority,
+            ttl_ms,
+            delay_ms,
+            insists_on_delay,
+            partition,
+            id,
+            sender,
+            client,
+            promise,
+            may_be_retry,
+        } = self;
+        (topic, keys, attributes, batch, origin, priority, ttl_ms, delay_ms, insists_on_delay, partition, id, sender)
+            .serialize(writer)?;
+        extension::write(may_be_retry.then_some(()), writer)?;
+        (client, promise).serialize(writer)
+    }
+}
+
+impl BorshDeserialize for Route {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Route> {
+        let (topic, keys, attributes, batch, origin, priority) = BorshDeserialize::deserialize_reader(reader)?;
+        let (ttl_ms, delay_ms, insists_on_delay, partition, id, sender) = BorshDeserialize::deserialize_reader(reader)?;
+        let (mark, client) = extension::read::<(), _>(reader)?;
+        Ok(Route {
+            topic,
+            keys,
+            attributes,
+            batch,
+            origin,
+            priority,
+            ttl_ms,
+            delay_ms,
+            insists_on_delay,
+            partition,
+            id,
+            sender,
+            client,
+            promise: Promise::deserialize_reader(reader)?,
+            may_be_retry: mark.is_some(),
+        })
+    }
 }
 
 /// The promise that a protocol makes to a publisher.
@@ -269,6 +324,7 @@ impl Route {
             promise: Promise::Storage,
             sender: None,
             client: None,
+            may_be_retry: false,
         }
     }
 
@@ -699,7 +755,7 @@ pub enum QueueError {
     NotOwner,
     /// An atomic group settles a lease that its sender no longer holds. The group has no effect.
     LeaseEnded,
-    /// A check has refused records.
+    /// A check has refused records, or their ids are known with other bodies.
     Invalid(Box<Rejection>),
     /// A queue with order by key has no priorities, and delivers nothing without acknowledgement.
     Ordered,

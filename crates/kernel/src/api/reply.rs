@@ -52,6 +52,9 @@ pub enum Reply {
     Browsed(Result<crate::api::browse::Browsed, QueueError>),
     QueuesDescribed(Result<Box<QueueReport>, QueueError>),
     Mirror(Result<Box<mirror::Answer>, MirrorError>),
+    /// Replaces a `Committed` without refusals, if each route may be a retry, and chooses a partition of a topic that
+    /// deduplicates. One position for each route.
+    Stored(Vec<crate::api::deduplication::Position>),
 }
 
 impl Reply {
@@ -220,7 +223,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
         Reply::Received(_) => Reply::Received(Err(QueueError::LogFailed)),
         Reply::Moved(_) => Reply::Moved(Err(QueueError::LogFailed)),
-        Reply::Committed(_) | Reply::Uncommitted(_) => Reply::Committed(Err(QueueError::LogFailed)),
+        Reply::Committed(_) | Reply::Uncommitted(_) | Reply::Stored(_) => Reply::Committed(Err(QueueError::LogFailed)),
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
         Reply::Browsed(_) => Reply::Browsed(Err(QueueError::LogFailed)),
         Reply::QueuesDescribed(_) => Reply::QueuesDescribed(Err(QueueError::LogFailed)),

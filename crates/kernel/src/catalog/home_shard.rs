@@ -6,6 +6,7 @@
 
 use crate::api::check::Check;
 use crate::api::command::{Ack, AlterTopic, Ctx, DeclareTopic, TopicSettings};
+use crate::api::deduplication;
 use crate::api::error::{AlterError, DeclareError, DeleteError, Full, violation};
 use crate::auth::{Access, Action, CopyOf, Resource};
 use crate::catalog::choice::{self, Choice, Counts};
@@ -39,6 +40,8 @@ pub struct Topics {
     pub(crate) recoverable: Recoverable,
     /// The number of topics with [`Ack::Written`].
     pub written_count: u64,
+    /// The number of topics with a deduplication window.
+    pub deduplicating_count: u64,
     /// The last frame that changed a topic.
     pub last_lsn: Lsn,
 }
@@ -90,6 +93,7 @@ impl Topics {
             tally,
             recoverable: Recoverable::default(),
             written_count: 0,
+            deduplicating_count: 0,
             last_lsn: Lsn(0),
         }
     }
@@ -98,6 +102,7 @@ impl Topics {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
         self.written_count += u64::from(topic.settings.ack() == Ack::Written && !topic.namespace.is_hidden());
+        self.deduplicating_count += u64::from(deduplication::window_ms(&topic.settings.stored).is_some());
         self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
         if let Some((check, first)) = Check::of_topic(&topic.name, &topic.settings.stored).zip(topic.partitions.first())
         {
@@ -121,6 +126,7 @@ impl Topics {
             self.catalog.sources.count(topic.namespace, &topic.name, topic.settings.sources(), -1);
             self.partitions -= topic.partitions.len() as u64;
             self.written_count -= u64::from(topic.settings.ack() == Ack::Written && !topic.namespace.is_hidden());
+            self.deduplicating_count -= u64::from(deduplication::window_ms(&topic.settings.stored).is_some());
             if let Some(first) = topic.partitions.first() {
                 self.by_log.remove(&first.partition);
                 if let Some(checks) = self.checks.get_mut(&topic.namespace)

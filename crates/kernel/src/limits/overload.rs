@@ -13,13 +13,14 @@ pub use crate::api::query::Probe;
 pub use crate::limits::backpressure::{RETRY_MS, WAIT};
 
 use crate::api::command::{ACK_SETTING, Ack, Command, Condition, Publish, TopicSettings};
+use crate::api::deduplication;
 use crate::api::error::{CoordinatorError, PublishError};
 use crate::api::queue::{Alter, Credit, DeclareExchange, DeclareQueue, Promise, QueueError, Route};
 use crate::api::reply::Reply;
 use crate::limits::backpressure::Refusal;
 use crate::routing::{HashOf, Kind};
 use model::batch::{self, NewRecord};
-use model::format::Format;
+use model::format::{Format, FormatGate};
 use std::sync::Arc;
 
 /// The answer to a [`Probe`] whose publish waits without a limit.
@@ -85,6 +86,7 @@ impl Probe {
         }
         let bare = |route: &Route| Route {
             batch: batch::build(&[NewRecord::default()], route.origin.numbering()),
+            may_be_retry: false,
             ..route.clone()
         };
         Probe::Routes(routes_of(command).iter().map(bare).collect())
@@ -103,21 +105,31 @@ pub(crate) fn are_answered(routes: &[Route]) -> bool {
     !routes.is_empty() && routes.iter().all(|route| route.promise == Promise::Answer)
 }
 
-/// Makes a command readable for a node of format 3, where no destination has a wait.
-pub fn forget_answer(command: &mut Command) {
+/// Makes a command readable for a node of an older format. Before format 5 no destination deduplicates, and before
+/// format 4 none has a wait.
+pub fn downgrade(command: &mut Command, gate: &FormatGate) {
     let routes = match command {
         Command::Route(route) => std::slice::from_mut(&mut **route),
         Command::Atomic(atomic) => &mut atomic.routes[..],
         _ => return,
     };
-    for route in routes.iter_mut().filter(|route| route.promise == Promise::Answer) {
-        route.promise = Promise::Storage;
+    for route in routes.iter_mut().filter(|_| !gate.allows(Format::V5)) {
+        route.may_be_retry = false;
+        if route.promise == Promise::Answer && !gate.allows(Format::V4) {
+            route.promise = Promise::Storage;
+        }
     }
 }
 
-/// Names the setting of format 4 among [`TopicSettings::stored`].
-pub fn newer_setting(stored: &[(Arc<str>, Arc<str>)]) -> Option<&'static str> {
-    if Ack::of(stored) == Ack::Written { Some(ACK_SETTING) } else { wait_ms(stored).map(|_| WAIT) }
+/// Names the setting among [`TopicSettings::stored`] that needs the newest format, unless format 3 has all settings.
+pub fn newer_setting(stored: &[(Arc<str>, Arc<str>)]) -> Option<(Format, &'static str)> {
+    if deduplication::window_ms(stored).is_some() {
+        Some((Format::V5, deduplication::WINDOW))
+    } else if Ack::of(stored) == Ack::Written {
+        Some((Format::V4, ACK_SETTING))
+    } else {
+        wait_ms(stored).map(|_| (Format::V4, WAIT))
+    }
 }
 
 /// Names a feature of a newer format that a command asks for, such as a wait or order by key, and that format.
@@ -127,8 +139,8 @@ pub fn newer_feature(command: &Command) -> Option<(Format, &'static str)> {
     match command {
         Command::DeclareQueue(DeclareQueue { settings: Some(settings), .. })
         | Command::AlterQueue(Alter { settings, .. }) => settings.ledger.newer_feature(),
-        Command::DeclareTopic(declare) => newer_setting(&declare.settings.stored).map(|name| (Format::V4, name)),
-        Command::AlterTopic(alter) => newer_setting(&alter.settings.stored).map(|name| (Format::V4, name)),
+        Command::DeclareTopic(declare) => newer_setting(&declare.settings.stored),
+        Command::AlterTopic(alter) => newer_setting(&alter.settings.stored),
         Command::Credit(Credit::Batches { .. }) => Some((Format::V4, "delivery in batches")),
         Command::DeclareExchange(DeclareExchange { settings: Some(settings), .. }) => {
             (settings.kind == Kind::Hash(HashOf::UnweightedKey)).then_some((Format::V5, "hashing without weights"))

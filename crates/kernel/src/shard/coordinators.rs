@@ -15,6 +15,7 @@ use crate::api::coordinator::{
     Coordinator, CoordinatorCall, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision, InlineCommand, InlineResult,
     PaidBy, RequestClass,
 };
+use crate::api::deduplication::Position;
 use crate::api::error::CoordinatorError;
 use crate::api::queue::QueueError;
 use crate::api::reply::Reply;
@@ -192,6 +193,9 @@ impl CoordinatorOps<'_> {
     fn decided(&mut self, now: Now, which: u8, caller: Option<&Account>, mut decision: Decision) {
         let mut chain = Chain::default();
         self.charge(which, caller, &decision, &mut chain);
+        for (queue, id) in &decision.duplicates {
+            self.queues.with(self.journal).count_duplicate(*queue, Position::default(), id);
+        }
         if decision.pairs.is_empty() && decision.inline_commands.is_empty() && decision.replies.is_empty() {
             return;
         }
@@ -329,7 +333,11 @@ impl CoordinatorOps<'_> {
     }
 
     pub(super) fn handle_timeout(&mut self, now: Now) {
-        self.ask_each(now, |machine| (machine.poll_timeout()? <= now.mono_us).then(|| machine.handle_timeout(now)));
+        let queue_now = self.queues.time_at(now);
+        self.ask_each(now, |machine| {
+            machine.poll_timeout().filter(|due_us| *due_us <= now.mono_us)?;
+            Some(machine.handle_timeout(if machine.properties().follows_queue_clock { queue_now } else { now }))
+        });
     }
 
     fn ask_each(&mut self, now: Now, mut ask: impl FnMut(&mut dyn Coordinator) -> Option<Decision>) {

@@ -160,6 +160,8 @@ pub struct State {
     pub transactions: TransactionIndex,
     pub queue_settings: SettingsInterner,
     pub(crate) refusing: RefusingQueues,
+    /// The durable queues with a deduplication window.
+    pub(crate) deduplicating: BTreeSet<PartitionId>,
     /// The memory of all queues, including the volatile queues.
     pub queue_tally: Tally,
     /// The newest tables of the meta shard. Their quotas limit new objects, and their denials stop dead letters.
@@ -206,6 +208,7 @@ impl State {
             transactions: TransactionIndex::default(),
             queue_settings: SettingsInterner::default(),
             refusing: RefusingQueues::default(),
+            deduplicating: BTreeSet::new(),
             queue_tally: Tally::default(),
             published_access: Arc::default(),
             originals: Arc::default(),

@@ -178,10 +178,19 @@ impl State {
         self.queue_names.insert(&self.partitions, queue.id);
     }
 
+    /// Lists a new or changed queue under those of its settings that slow a publish down.
+    fn index_settings(&mut self, queue: &Queue) {
+        self.refusing.put(queue);
+        match queue.settings.ledger.deduplication_window_ms {
+            Some(_) => self.deduplicating.insert(queue.id),
+            None => self.deduplicating.remove(&queue.id),
+        };
+    }
+
     pub(super) fn put_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
         self.queue_names.last_lsn = lsn;
         self.untally_queue(queue.id);
-        self.refusing.put(queue);
+        self.index_settings(queue);
         self.queue_tally.add(namespace, queue.owner.as_ref(), Footprint::of_queue(&queue.name, &queue.settings));
         let settings = self.queue_settings.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
@@ -214,6 +223,7 @@ impl State {
         (self.placement_lsn, self.queue_names.last_lsn) = (lsn, lsn);
         self.untally_queue(id);
         self.refusing.remove(id);
+        self.deduplicating.remove(&id);
         if let Some(live) = live(&self.partitions, id) {
             self.queue_names.remove(id, live);
             self.queue_logs.remove(&id);
@@ -270,7 +280,7 @@ impl State {
         let owner = self.queue_tally.shared_name(object.namespace, owner);
         let settings = self.queue_settings.shared(object.queue.settings);
         let queue = Arc::new(Queue { settings, owner, ..object.queue });
-        self.refusing.put(&queue);
+        self.index_settings(&queue);
         let ledger = Ledger::decode(queue.settings.ledger.clone(), &object.ledger)?;
         let live = LiveQueue { expires: object.expires, ..LiveQueue::with(object.namespace, queue, ledger) };
         partition.queue = Some(Box::new(live));

@@ -4,11 +4,13 @@
 //! Owns: the list of the kernel's own stores. Must not know: when a coordinator decides (`shard/coordinators.rs`).
 
 use crate::api::coordinator::{Coordinator, Properties, StateStore};
+use crate::api::deduplication::WINDOW_MS_MAX;
 use crate::auth::registry::Registry;
 use crate::mirror::table::SiteTable;
 use crate::tables::account_usage::AccountUsage;
 use crate::tables::clock::ClockTable;
 use crate::tables::copy_positions::{CopyHistories, CopyPositions};
+use crate::tables::deduplication::{DEDUPLICATION, Deduplicator};
 use crate::tables::delay_counts::DelayCounts;
 use crate::tables::fanouts::FanoutTable;
 use crate::tables::histories::{Ancestries, Openings};
@@ -76,6 +78,7 @@ pub(crate) fn kernel_stores(registry: Registry, outbox: Outbox) -> Vec<HostedSto
     vec![
         HostedStore::of_coordinator(Box::new(registry)),
         HostedStore::of_coordinator(Box::<Jobs>::default()),
+        HostedStore::of_coordinator(Box::new(Deduplicator::new(DEDUPLICATION, WINDOW_MS_MAX.into()))),
         HostedStore::of_table(outbox),
         HostedStore::of_table(Recalls::default()),
         HostedStore::of_table(DelayCounts::new()),

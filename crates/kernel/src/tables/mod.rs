@@ -7,6 +7,7 @@
 pub mod account_usage;
 pub mod clock;
 pub mod copy_positions;
+pub mod deduplication;
 pub mod delay_counts;
 pub mod fanouts;
 pub mod histories;

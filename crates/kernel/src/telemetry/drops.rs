@@ -10,6 +10,8 @@ use crate::ledger::queue::SettleReason;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::{NamespaceId, Now, PartitionId};
 use std::collections::BTreeMap;
+use std::io;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 macro_rules! reasons {
@@ -80,13 +82,15 @@ reasons! {
     StorageFull "storage_full" "disk space",
     /// The record does not fit the schema that its topic demands.
     Invalid "invalid" "schema.validation",
+    /// The destination has stored a publish with this id before. Nobody counts this before format 5.
+    Duplicate "duplicate" "deduplication.window.ms",
 }
 
 impl DropReason {
     /// False if a client or an operator has asked for the drop, or has promised no delivery. Alerts watch the rest.
     pub fn is_loss(self) -> bool {
-        use DropReason::{Deleted, Expired, Purged, Recalled, Rejected, Shed};
-        !matches!(self, Deleted | Expired | Purged | Recalled | Rejected | Shed)
+        use DropReason::{Deleted, Duplicate, Expired, Purged, Recalled, Rejected, Shed};
+        !matches!(self, Deleted | Duplicate | Expired | Purged | Recalled | Rejected | Shed)
     }
 
     /// `None` if a consumer has processed the record.
@@ -105,8 +109,37 @@ impl DropReason {
 }
 
 /// Counts dropped records by reason, since the shard opened.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drops([u64; DropReason::ALL.len()]);
+
+/// A node with format 4 reads exactly the counts up to [`DropReason::Invalid`]. If the count of duplicates follows, the
+/// last of those counts has this bit.
+const HAS_DUPLICATES: u64 = 1 << 63;
+
+impl BorshSerialize for Drops {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        let [older @ .., invalid, duplicates] = self.0;
+        match duplicates {
+            0 => (older, invalid).serialize(writer),
+            _ => (older, invalid | HAS_DUPLICATES, duplicates).serialize(writer),
+        }
+    }
+}
+
+impl BorshDeserialize for Drops {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Drops> {
+        let mut drops = Drops::default();
+        let [older @ .., invalid, duplicates] = &mut drops.0;
+        (*older, *invalid) = BorshDeserialize::deserialize_reader(reader)?;
+        if *invalid & HAS_DUPLICATES != 0 {
+            *invalid -= HAS_DUPLICATES;
+            *duplicates = NonZeroU64::deserialize_reader(reader)?.get();
+        }
+        Ok(drops)
+    }
+}
+
+const _: () = assert!(DropReason::ALL.len() == DropReason::Invalid as usize + 2, "a new reason needs an encoding");
 
 impl Drops {
     pub fn of(&self, reason: DropReason) -> u64 {

@@ -47,6 +47,8 @@ pub enum Event {
     Rejected,
     /// The broker removed the record from its queue.
     Removed(SettleReason),
+    /// A client published the record again. The step has no offsets if the shard does not know the record's offset.
+    Duplicate,
 }
 
 /// The subject of a trace that an operator has started.
@@ -241,7 +243,7 @@ impl Tracer {
     /// Notes a step, if the step is wanted. Only the offsets of a topic are joined.
     #[inline]
     pub(crate) fn record(&mut self, object: Object<'_>, step: Step<'_>, offsets: Range<u64>, id: Option<&[u8]>) {
-        if !self.is_tracing(object, step.connection) || offsets.is_empty() {
+        if !self.is_tracing(object, step.connection) || (offsets.is_empty() && step.event != Event::Duplicate) {
             return;
         }
         self.last_us = (self.last_us + 1).max(self.now_ms * 1_000);
@@ -273,7 +275,7 @@ impl Tracer {
             Event::Published => 0,
             Event::Delivered => 1,
             Event::Acknowledged => 2,
-            Event::Released | Event::Rejected | Event::Removed(_) => 3,
+            Event::Released | Event::Rejected | Event::Removed(_) | Event::Duplicate => 3,
         };
         let slot = object.partition.0.wrapping_add(step.connection.0.wrapping_mul(101)).wrapping_mul(4) + kind;
         let slot = slot as usize % SPAN_SLOTS;

@@ -150,5 +150,6 @@ fn word(event: Event) -> &'static str {
         Event::Removed(SettleReason::Purged) => "purged",
         Event::Removed(SettleReason::Failed) => "exhausted",
         Event::Removed(_) => "dropped",
+        Event::Duplicate => "duplicate",
     }
 }

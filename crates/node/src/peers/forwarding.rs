@@ -372,10 +372,10 @@ impl LinkHandler for Forwarding {
 
 impl State {
     fn submit(&mut self, node: &Node, now: Now, submissions: impl IntoIterator<Item = Submission>) {
-        let has_older_peers = !node.format.allows(Format::V4);
+        let has_older_peers = !node.format.allows(Format::V5);
         for Submission { shard, ctx, request_id, mut command } in submissions {
             if has_older_peers {
-                kernel::limits::overload::forget_answer(&mut command);
+                kernel::limits::overload::downgrade(&mut command, &node.format);
             }
             self.router.submit(now, shard, ctx, request_id, command);
         }

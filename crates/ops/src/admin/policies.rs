@@ -131,6 +131,9 @@ impl Admin {
         if new.definition.keys().any(|key| key.starts_with("delayed-retry-")) {
             self.require_format(model::format::Format::V5, "a delayed retry")?;
         }
+        if new.definition.contains_key("deduplication-window-ms") {
+            self.require_format(model::format::Format::V5, "deduplication")?;
+        }
         let value = dialect.encode_policy(&new.named(namespace, kind, name))?;
         let key = dialect.policy_key(kind, name);
         let prefixes = [PolicyKind::Regular, PolicyKind::Operator].map(|kind| dialect.policy_key(kind, ""));

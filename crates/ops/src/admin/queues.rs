@@ -50,6 +50,9 @@ pub struct Queue {
     /// The longest wait of a publish under overload, after policies; null waits without a limit.
     #[serde(default)]
     pub overload_wait_ms: Option<u32>,
+    /// A retried publish is stored once within this time, after policies; null stores every publish.
+    #[serde(default)]
+    pub deduplication_window_ms: Option<u32>,
     /// Messages that wait for a consumer. A stream counts all its records here.
     pub ready: u64,
     /// Messages that are delivered or held, and not yet settled.
@@ -329,6 +332,7 @@ fn row(scope: &Scope, stats: &QueueStats) -> Queue {
         policies: declaration.policies,
         order_by_key: queue.settings.ledger.order_by_key,
         overload_wait_ms: queue.settings.ledger.overload_wait_ms,
+        deduplication_window_ms: queue.settings.ledger.deduplication_window_ms,
         ready: depth.ready,
         unacknowledged: depth.leased + depth.held,
         leased: depth.leased,
@@ -364,6 +368,7 @@ async fn stream_row(scope: &Scope, stream: &Arc<Topic>, readers: Option<&ReaderC
         policies: declaration.policies,
         order_by_key: false,
         overload_wait_ms: kernel::limits::overload::wait_ms(&stream.settings.stored),
+        deduplication_window_ms: kernel::api::deduplication::window_ms(&stream.settings.stored),
         ready: depth.ready,
         unacknowledged: 0,
         leased: 0,

@@ -74,7 +74,8 @@ pub struct TraceActor {
 pub struct TraceStep {
     /// Milliseconds since 1970. The steps of a topic are exact to a second.
     pub at_ms: u64,
-    /// `published`, `delivered`, `acknowledged`, `released`, `rejected`, `expired`, `purged`, `exhausted` or `dropped`.
+    /// `published`, `delivered`, `acknowledged`, `released`, `rejected`, `expired`, `purged`, `exhausted`, `dropped`
+    /// or `duplicate`.
     pub event: String,
     /// The topic or the queue.
     pub name: String,
@@ -82,7 +83,7 @@ pub struct TraceStep {
     pub partition: Option<u32>,
     /// The first offset.
     pub offset: u64,
-    /// The number of offsets.
+    /// The number of offsets. 0 for a `duplicate` of a message whose offset the broker has not kept.
     pub count: u64,
     /// The id of a queue's message, for its publish and its deliveries.
     pub message_id: Option<String>,

@@ -45,9 +45,8 @@ impl Caller {
         let _charge = self.broker.memory.try_charge(2 * inflated_bytes)?;
         let mut entries = Vec::with_capacity(messages.len());
         if !has_pending && queues.iter().all(|queue| *queue == queues[0]) {
-            let offsets = self.broker.append(&topic, queues[0], &messages).await?..;
-            let sent = offsets.map(|offset| Ok(Sent { offset, ..Sent::default() }));
-            entries.extend(messages.iter().zip(sent).map(|(message, sent)| entry(id_of(message), sent)));
+            let sent = self.broker.append(&topic, queues[0], &messages).await?;
+            entries.extend(messages.iter().zip(sent).map(|(message, sent)| entry(id_of(message), Ok(sent))));
         } else {
             for (message, queue) in messages.into_iter().zip(queues) {
                 entries.push(entry(id_of(&message), self.broker.send(&topic, queue, message).await));

@@ -171,10 +171,9 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     let [low, high, ..] = broker.random();
     let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.unreserved_write_count();
     if send.is_plain {
-        let partition = topic.queue(queue)?.partition;
-        let first = broker.append(&topic, queue, &send.messages).await?;
-        let physical_offsets = (first..).take(send.messages.len()).map(|at| ids::physical_offset(partition, at));
-        write_result(&mut frame.fields, by, queue, first, physical_offsets);
+        let all = broker.append(&topic, queue, &send.messages).await?;
+        let first = all.first().ok_or_else(Error::unexpected)?;
+        write_result(&mut frame.fields, by, first.queue, first.offset, all.iter().map(|sent| sent.physical_offset));
         return Ok(frame);
     }
     let mut message = send.messages.swap_remove(0);

@@ -13,8 +13,9 @@
 //!           16 single active, 32 takes over, 64 overflow dead-letters the rejected record,
 //!           128 has the settings of format 4)
 //!           | ttl ms opt | records max opt | bytes max opt | failures max opt | lease ms max opt
-//!           | [flags u8 (1 order by key, 2 has the delayed retry of format 5) | overload wait ms opt
-//!              | [flags u8 (1 after a failure, 2 after a return) | min ms varint | max ms varint]]
+//!           | [flags u8 (1 order by key, and from format 5 on: 2 has a delayed retry, 4 deduplicates)
+//!              | overload wait ms opt | [flags u8 (1 after a failure, 2 after a return) | min ms varint
+//!              | max ms varint] | [deduplication window ms u32]]
 //!
 //! outcomes, as entries (object = queue, flags = lane):
 //! kind         aux                    payload
@@ -138,6 +139,7 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         order_by_key,
         overload_wait_ms,
         delayed_retry,
+        deduplication_window_ms,
     } = *settings;
     let is_newer = settings.newer_feature().is_some();
     let rejects = overflow != Overflow::DropHead;
@@ -149,7 +151,7 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         put_optional_u64(out, limit);
     }
     if is_newer {
-        put_flags(out, &[order_by_key, delayed_retry.is_some()]);
+        put_flags(out, &[order_by_key, delayed_retry.is_some(), deduplication_window_ms.is_some()]);
         put_optional_u64(out, overload_wait_ms.map(u64::from));
     }
     if let Some(DelayedRetry { after_failure, after_return, min_ms, max_ms }) = delayed_retry {
@@ -157,6 +159,7 @@ fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
         write_u64(out, min_ms);
         write_u64(out, max_ms);
     }
+    out.extend(deduplication_window_ms.into_iter().flat_map(u32::to_le_bytes));
 }
 
 fn read_ledger(fields: &mut Fields<'_>) -> Settings {
@@ -164,13 +167,14 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
     let [rejects, counts_failures, gone_counts, has_dead_letters, single_active, takes_over, sends_refused, is_newer] =
         flags;
     let [ttl_ms, records_max, bytes_max, failures_max, lease_ms_max] = std::array::from_fn(|_| fields.optional_u64());
-    let ([order_by_key, has_retry], wait_ms) =
-        if is_newer { (read_flags(fields), fields.optional_u64()) } else { ([false; 2], None) };
+    let ([order_by_key, has_retry, deduplicates], wait_ms) =
+        if is_newer { (read_flags(fields), fields.optional_u64()) } else { ([false; 3], None) };
     let delayed_retry = has_retry.then(|| {
         let [after_failure, after_return] = read_flags(fields);
         DelayedRetry { after_failure, after_return, min_ms: fields.varint(), max_ms: fields.varint() }
     });
-    fields.require(is_newer == (order_by_key || has_retry || wait_ms.is_some()));
+    let deduplication_window_ms = deduplicates.then(|| fields.u32());
+    fields.require(is_newer == (order_by_key || has_retry || deduplicates || wait_ms.is_some()));
     fields.require([failures_max, wait_ms].into_iter().flatten().all(|value| u32::try_from(value).is_ok()));
     Settings {
         ttl_ms,
@@ -191,6 +195,7 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
         order_by_key,
         overload_wait_ms: wait_ms.map(|ms| ms as u32),
         delayed_retry,
+        deduplication_window_ms,
     }
 }
 
@@ -280,6 +285,7 @@ mod tests {
             takes_over: true,
             order_by_key: true,
             overload_wait_ms: Some(0),
+            deduplication_window_ms: Some(60_000),
             delayed_retry: Some(DelayedRetry { after_failure: true, after_return: false, min_ms: 1, max_ms: 300 }),
             ..Settings::default()
         };

@@ -104,6 +104,8 @@ pub struct Settings {
     pub overload_wait_ms: Option<u32>,
     /// Only a queue with this setting tells a returned record from a failed one ([`Ledger::requeue`]).
     pub delayed_retry: Option<DelayedRetry>,
+    /// A client's retried publish is stored once within this time (`api/deduplication.rs`). Only for a durable queue.
+    pub deduplication_window_ms: Option<u32>,
 }
 
 impl Settings {
@@ -111,6 +113,8 @@ impl Settings {
     pub fn newer_feature(&self) -> Option<(Format, &'static str)> {
         if self.delayed_retry.is_some() {
             Some((Format::V5, "a delayed retry"))
+        } else if self.deduplication_window_ms.is_some() {
+            Some((Format::V5, "deduplication"))
         } else if self.order_by_key {
             Some((Format::V4, "order by key"))
         } else {
@@ -136,13 +140,17 @@ impl BorshSerialize for Settings {
             order_by_key,
             overload_wait_ms,
             delayed_retry,
+            deduplication_window_ms,
         } = self;
-        // Without a delayed retry, these flags are the boolean that a node with format 4 reads.
-        let flags = u8::from(*order_by_key) | u8::from(delayed_retry.is_some()) << 1;
+        // Without the settings of format 5, these flags are the boolean that a node with format 4 reads.
+        let flags = u8::from(*order_by_key)
+            | u8::from(delayed_retry.is_some()) << 1
+            | u8::from(deduplication_window_ms.is_some()) << 2;
         extension::write(self.newer_feature().map(|_| (flags, overload_wait_ms)), writer)?;
         (ttl_ms, records_max, bytes_max, overflow, counts_failures, failures_max).serialize(writer)?;
         (gone_counts, has_dead_letters, single_active, takes_over, lease_ms_max).serialize(writer)?;
-        delayed_retry.iter().try_for_each(|retry| retry.serialize(writer))
+        delayed_retry.iter().try_for_each(|retry| retry.serialize(writer))?;
+        deduplication_window_ms.iter().try_for_each(|window_ms| window_ms.serialize(writer))
     }
 }
 
@@ -165,9 +173,10 @@ impl BorshDeserialize for Settings {
             order_by_key: flags & 1 != 0,
             overload_wait_ms,
             delayed_retry: (flags & 2 != 0).then(|| DelayedRetry::deserialize_reader(reader)).transpose()?,
+            deduplication_window_ms: (flags & 4 != 0).then(|| u32::deserialize_reader(reader)).transpose()?,
         };
         // Each value has one encoding.
-        if flags < 4 && newer.is_some() == settings.newer_feature().is_some() {
+        if flags < 8 && newer.is_some() == settings.newer_feature().is_some() {
             Ok(settings)
         } else {
             Err(io::ErrorKind::InvalidData.into())

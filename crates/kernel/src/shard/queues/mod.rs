@@ -206,6 +206,13 @@ struct QueueWithRecords<'a> {
 /// A command's result, and the frame that must be durable before the reply leaves.
 type Outcome<T> = Result<(T, Lsn), QueueError>;
 
+impl Queues {
+    /// Replaces the wall-clock part of `now` with the queues' time (`clock.rs`).
+    pub(super) fn time_at(&self, now: Now) -> Now {
+        self.clock.at(now)
+    }
+}
+
 impl QueueOps<'_> {
     /// Carries out a command that has passed admission.
     pub(super) fn handle(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, command: Command) {

@@ -367,6 +367,27 @@ fn a_switch_of_sites_knows_every_kind() {
 }
 
 #[test]
+fn the_deduplication_ids_of_topics_and_queues_survive_a_switch() {
+    let dir = TestDir::new();
+    let home = start(&dir, "home");
+    let other = start(&dir, "other");
+    // The two sites then give the queue different ids.
+    run(&other, "namespace create early", "");
+    run(&other, "permission set guest --configure .* --write .* --read .* --namespace early", "");
+    step(&other, "PUT queues/first?namespace=early {}").unwrap();
+    run(&home, "topic create t --config deduplication.window.ms=3600000", "");
+    step(&home, r#"PUT queues/q {"arguments":{"x-deduplication-window-ms":3600000}}"#).unwrap();
+    let publish = |node: &Node, body: &str| {
+        let mut client = WebClient::connect(node).with("Idempotency-Key", "1");
+        ["topics/t", "queues/q"].map(|path| client.ask(&format!("POST /{path} {body}")).status)
+    };
+    assert_eq!(publish(&home, "first"), [202; 2]);
+    mirror(&home, &other, "/");
+    run(&other, "link switch dr --yes", "");
+    assert_eq!([publish(&other, "other"), publish(&other, "first")], [[422; 2], [202; 2]]);
+}
+
+#[test]
 fn a_failback_knows_every_kind() {
     let dir = TestDir::new();
     let home = start(&dir, "home");

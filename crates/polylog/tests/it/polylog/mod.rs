@@ -4,6 +4,7 @@
 mod across;
 mod container;
 mod damage;
+mod deduplication;
 mod encryption;
 pub mod formats;
 mod golden;

@@ -176,6 +176,9 @@ impl QueueOps<'_> {
         mut rejection: Box<Rejection>,
     ) {
         let now = self.queues.clock.at(now);
+        if self.may_deduplicate(&route) && self.needs_lookup(ctx, &route) {
+            return self.route_once(now, ctx, request_id, &route, &rejection.violations);
+        }
         let mut after = Lsn(0);
         if let Some(batch) = without(&route.batch, route.origin, &rejection.violations) {
             let route = Route { batch, ..route };

@@ -8,6 +8,7 @@
 
 use super::admission::RoutedBy;
 use super::all_or_none::Planned;
+use super::deduplication::PlannedIds;
 use super::intake::{OUTCOME_BYTES, Plan};
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::DECISION_BYTES_MAX;
@@ -75,7 +76,7 @@ impl QueueOps<'_> {
     }
 
     fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route, quota: Result<(), Full>) -> Outcome<Routed> {
-        let mut plan = self.plan(now, ctx, route, RoutedBy::InlineCommand)?;
+        let mut plan = self.plan_once(now, ctx, route, RoutedBy::InlineCommand, &mut PlannedIds::default())?;
         if !self.validate_record(now, ctx.namespace, &mut plan.queues, &plan.batch, &mut plan.conversions) {
             return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
         }

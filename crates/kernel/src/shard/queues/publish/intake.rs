@@ -9,9 +9,11 @@
 
 use super::admission::{Admission, RoutedBy, WhenFull};
 use super::copies::{CONVERTED_BYTES_MAX, ChosenPartition, Conversions, Passing, QueueCopy};
+use super::deduplication::{CheckedId, PlannedIds};
 use super::delays::DelayTarget;
 use super::shedding::Intake;
 use crate::api::command::{Ctx, Origin};
+use crate::api::deduplication::Position;
 use crate::api::provenance;
 use crate::api::query::Flow;
 use crate::api::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
@@ -77,11 +79,13 @@ pub(in crate::shard::queues) struct Plan<'a> {
     held: Option<DelayTarget>,
     pub conversions: Option<Box<Conversions>>,
     pub(super) admission: Admission,
+    /// Set if a destination deduplicates the record. Only `execute_plan` carries out such a plan.
+    pub(super) checked_id: Option<Box<CheckedId>>,
 }
 
 impl<'a> Plan<'a> {
     /// A plan without destinations.
-    fn empty(route: &'a Route, admission: Admission) -> Plan<'a> {
+    pub(super) fn empty(route: &'a Route, admission: Admission) -> Plan<'a> {
         Plan {
             queues: Vec::new(),
             batch: Cow::Borrowed(&route.batch),
@@ -92,7 +96,12 @@ impl<'a> Plan<'a> {
             held: None,
             conversions: None,
             admission,
+            checked_id: None,
         }
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.held.is_some()
     }
 
     /// `by_record` applies unless the plan has admitted the publish as a whole.
@@ -131,6 +140,9 @@ pub(in crate::shard::queues) fn numbered_batch_of_one(record: &Record<'_>, numbe
 
 impl QueueOps<'_> {
     pub(in crate::shard::queues) fn route(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, route: &Route) {
+        if self.may_deduplicate(route) && self.needs_lookup(ctx, route) {
+            return self.route_once(now, ctx, request_id, route, &[]);
+        }
         match self.plan(now, ctx, route, RoutedBy::Publish) {
             Ok(plan) if plan.queues.len() > self.journal.config().whole_queues_max && !self.goes_as_copy(&plan) => {
                 self.begin_fanout(now, ctx, request_id, route, &plan)
@@ -169,7 +181,7 @@ impl QueueOps<'_> {
         match plan.held {
             Some(_) => self.in_one_frame(self.frame_bytes_of_plan(plan), |ops| ops.execute_plan(now, plan)),
             None if self.may_span_frames(plan) => self.append_in_one_frame(now, plan),
-            None => self.append_planned(now, plan, WhenFull::DispatchFirst),
+            None => self.append_planned(now, plan, &plan.queues, WhenFull::DispatchFirst),
         }
     }
 
@@ -184,7 +196,7 @@ impl QueueOps<'_> {
     /// Keeps the records of all destinations in one frame, unless no frame can hold those records.
     #[inline(never)]
     fn append_in_one_frame(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
-        let append = |ops: &mut Self| ops.append_planned(now, plan, WhenFull::DispatchFirst);
+        let append = |ops: &mut Self| ops.append_planned(now, plan, &plan.queues, WhenFull::DispatchFirst);
         match self.frame_bytes_of_plan(plan) {
             bytes @ 1..=FRAME_BODY_BYTES_MAX => self.in_one_frame(bytes, append),
             _ => append(self),
@@ -192,12 +204,25 @@ impl QueueOps<'_> {
     }
 
     /// Authorizes and routes a publish without appending it.
+    #[inline]
     pub(super) fn plan<'a>(
         &mut self,
         now: Now,
         ctx: &Ctx,
         route: &'a Route,
         by: RoutedBy,
+    ) -> Result<Plan<'a>, QueueError> {
+        self.plan_without(now, ctx, route, by, &[])
+    }
+
+    /// Like `plan`, without the sorted destinations `missed`. A delayed publish is routed later, and misses nothing.
+    pub(super) fn plan_without<'a>(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        route: &'a Route,
+        by: RoutedBy,
+        missed: &[PartitionId],
     ) -> Result<Plan<'a>, QueueError> {
         self.may_publish(ctx, &route.topic, &route.keys)?;
         let origin = route.origin;
@@ -224,6 +249,9 @@ impl QueueOps<'_> {
             checked?;
         }
         let mut queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
+        if !missed.is_empty() {
+            queues.retain(|id| missed.binary_search(id).is_err());
+        }
         let user = route.sender.as_deref().map(Sender::user).or(ctx.user()).map(|user| &**user);
         let conversions = self.plan_conversions(now, &mut queues, Passing { namespace: ctx.namespace, route, user });
         if conversions.as_deref().is_some_and(Conversions::is_too_large) {
@@ -243,7 +271,9 @@ impl QueueOps<'_> {
             return Ok(Plan::empty(route, admission));
         }
         let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
-        Ok(Plan { queues, batch, origin, priority, chosen, is_best_effort, held: None, conversions, admission })
+        let held = None;
+        let checked_id = None;
+        Ok(Plan { queues, batch, origin, priority, chosen, is_best_effort, held, conversions, admission, checked_id })
     }
 
     /// True if a publish reaches only volatile queues.
@@ -271,18 +301,32 @@ impl QueueOps<'_> {
 
     /// Executes a plan. The caller has reserved space in one frame.
     pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+        match &plan.checked_id {
+            Some(checked) => self.execute_once(now, plan, checked),
+            None => self.execute_to(now, plan, &plan.queues),
+        }
+    }
+
+    /// Executes a plan for these of its destinations, and for all its conversions.
+    pub(super) fn execute_to(&mut self, now: Now, plan: &Plan<'_>, queues: &[PartitionId]) -> (Routed, Lsn) {
         match &plan.held {
             Some(target) => self.append_delayed(now, target, plan.batch()),
-            None => self.append_planned(now, plan, WhenFull::Reject),
+            None => self.append_planned(now, plan, queues, WhenFull::Reject),
         }
     }
 
     #[inline]
-    fn append_planned(&mut self, now: Now, plan: &Plan<'_>, when_full: WhenFull) -> (Routed, Lsn) {
+    fn append_planned(
+        &mut self,
+        now: Now,
+        plan: &Plan<'_>,
+        queues: &[PartitionId],
+        when_full: WhenFull,
+    ) -> (Routed, Lsn) {
         if plan.admission == Admission::Refused {
             return (Routed { queues: 0, refused: plan.batch.header().record_count.max(0) as u32 }, Lsn(0));
         }
-        let (routed, lsn) = self.append_to_each(now, &plan.queues, plan.batch(), plan.when_full(when_full));
+        let (routed, lsn) = self.append_to_each(now, queues, plan.batch(), plan.when_full(when_full));
         let Some(conversions) = &plan.conversions else { return (routed, lsn) };
         let (converted, converted_lsn) = self.log_conversions(now, conversions);
         (Routed { queues: routed.queues + converted.queues, ..routed }, lsn.max(converted_lsn))
@@ -292,7 +336,11 @@ impl QueueOps<'_> {
     pub(super) fn frame_bytes_of_plan(&self, plan: &Plan<'_>) -> usize {
         let converted_bytes = plan.conversions.as_deref().map_or(0, |all| self.frame_bytes_of_conversions(all));
         let counted_bytes = if plan.held.is_some() { OUTCOME_BYTES } else { 0 };
-        self.frame_bytes_of(&plan.queues, plan.batch()) + converted_bytes + counted_bytes
+        let own_bytes = match &plan.checked_id {
+            Some(checked) => self.frame_bytes_once(plan, checked),
+            None => self.frame_bytes_of(&plan.queues, plan.batch()),
+        };
+        own_bytes + converted_bytes + counted_bytes
     }
 
     /// Appends records to each of `queues`, which must be sorted and unique. Durable queues share one copy in one
@@ -394,7 +442,7 @@ impl QueueOps<'_> {
     }
 
     /// The records' position in a queue that can share them: one that is durable and never rejects publishes.
-    fn share_of(&self, id: PartitionId, incoming: QueueBatch<'_>) -> Option<ShareTarget> {
+    pub(super) fn share_of(&self, id: PartitionId, incoming: QueueBatch<'_>) -> Option<ShareTarget> {
         let partition = self.journal.state().partitions.get(id)?;
         let live = partition.queue.as_deref().filter(|live| self.intake_of(live, incoming) == Intake::Append)?;
         Some((id, incoming.priority.min(live.queue.settings.priority_max), partition.next))
@@ -479,12 +527,24 @@ impl QueueOps<'_> {
 
     /// Commits an atomic group in one frame, or not at all.
     pub(in crate::shard::queues) fn commit(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, atomic: &Atomic) {
-        let committed = self.try_commit(now, ctx, atomic);
-        self.answer(ctx, request_id, committed, Reply::Committed);
+        let mut positions = self.needs_positions(ctx, &atomic.routes).then(Vec::new);
+        match (self.try_commit(now, ctx, atomic, positions.as_mut()), positions) {
+            (Ok((routed, lsn)), Some(positions)) if routed.iter().all(|routed| routed.refused == 0) => {
+                self.journal.reply_after(lsn, ctx.connection, request_id, Reply::Stored(positions));
+            }
+            (committed, _) => self.answer(ctx, request_id, committed, Reply::Committed),
+        }
     }
 
-    fn try_commit(&mut self, now: Now, ctx: &Ctx, atomic: &Atomic) -> Result<(Vec<Routed>, Lsn), QueueError> {
-        let plans = atomic.routes.iter().map(|route| self.plan(now, ctx, route, RoutedBy::Commit));
+    fn try_commit(
+        &mut self,
+        now: Now,
+        ctx: &Ctx,
+        atomic: &Atomic,
+        mut positions: Option<&mut Vec<Position>>,
+    ) -> Result<(Vec<Routed>, Lsn), QueueError> {
+        let mut planned = PlannedIds::default();
+        let plans = atomic.routes.iter().map(|route| self.plan_once(now, ctx, route, RoutedBy::Commit, &mut planned));
         let plans = plans.collect::<Result<Vec<Plan<'_>>, QueueError>>()?;
         let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of_plan(plan)).sum();
         let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);
@@ -511,7 +571,10 @@ impl QueueOps<'_> {
         Ok(self.in_one_frame(bytes, |ops| {
             let mut routed = Vec::with_capacity(plans.len());
             for (plan, route) in plans.iter().zip(&atomic.routes) {
-                let (one, lsn) = ops.execute_plan(now, plan);
+                let (one, lsn) = match &mut positions {
+                    Some(positions) => ops.execute_for_position(now, ctx, route, plan, positions),
+                    None => ops.execute_plan(now, plan),
+                };
                 ops.received(&plan.batch, one);
                 ops.count_publish(ctx.namespace, route, one);
                 routed.push(one);

@@ -38,7 +38,8 @@ impl QueueOps<'_> {
         route: &Route,
     ) -> Result<Option<ChosenPartition>, QueueError> {
         let Some(index) = route.partition.map(|index| index as usize) else { return Ok(None) };
-        let topic = self.journal.state().topics.catalog.named(namespace, &route.topic);
+        let by_key = route.keys.first().filter(|_| route.topic.is_empty()).and_then(|key| str::from_utf8(key).ok());
+        let topic = self.journal.state().topics.catalog.named(namespace, by_key.unwrap_or(&route.topic));
         let topic = topic.filter(|topic| index < topic.partitions.len()).ok_or(QueueError::NoTopic)?;
         Ok(Some(ChosenPartition { log: topic.partitions[0].partition, index }))
     }

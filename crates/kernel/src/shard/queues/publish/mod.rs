@@ -6,6 +6,7 @@ pub(super) mod all_or_none;
 pub(super) mod checks;
 pub(super) mod conversions;
 pub(super) mod copies;
+mod deduplication;
 pub(super) mod delays;
 pub(super) mod early;
 pub(super) mod fanout;

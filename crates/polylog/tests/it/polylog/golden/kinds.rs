@@ -29,6 +29,8 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note KeptOffsets 0",
     "logged note Sqs 1",
     "checkpointed note Sqs 1",
+    "logged note Deduplication 1",
+    "checkpointed note Deduplication 1",
     "logged note Clock 0",
     "checkpointed note Clock 0",
     "logged note CopyHistories 0",
@@ -50,11 +52,11 @@ const FLEETING: [&str; 5] = [
     "checkpointed note Fanouts 0",
 ];
 
-pub const COORDINATORS: [CoordinatorNumber; 26] = {
+pub const COORDINATORS: [CoordinatorNumber; 27] = {
     use CoordinatorNumber::{
-        Access, AccountUsage, Ancestries, Clock, CopyHistories, CopyPositions, DelayCounts, Events, Fanouts, Jobs,
-        KafkaConfigs, KafkaGroups, KeptOffsets, KeptTrims, Lineages, Links, MqttSessions, Openings, Outbox, Recalls,
-        RocketMq, Schemas, Sites, SqlJobs, Sqs, Transactions,
+        Access, AccountUsage, Ancestries, Clock, CopyHistories, CopyPositions, Deduplication, DelayCounts, Events,
+        Fanouts, Jobs, KafkaConfigs, KafkaGroups, KeptOffsets, KeptTrims, Lineages, Links, MqttSessions, Openings,
+        Outbox, Recalls, RocketMq, Schemas, Sites, SqlJobs, Sqs, Transactions,
     };
     [
         KafkaGroups,
@@ -83,6 +85,7 @@ pub const COORDINATORS: [CoordinatorNumber; 26] = {
         CopyHistories,
         Openings,
         Ancestries,
+        Deduplication,
     ]
 };
 
@@ -97,6 +100,7 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::Access => Some(&[0, 1, 2, 3, 8, 12]),
         CoordinatorNumber::Schemas | CoordinatorNumber::Lineages => Some(&[0, 1, 2, 3]),
         CoordinatorNumber::Sqs => Some(&[0, 1]),
+        CoordinatorNumber::Deduplication => Some(&[1]),
         CoordinatorNumber::Sites => Some(&[128, 129]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
         CoordinatorNumber::Outbox | CoordinatorNumber::Events => Some(&[0, 1, 2]),
