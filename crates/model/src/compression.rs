@@ -73,7 +73,10 @@ pub fn compress(compression: Compression, bytes: &[u8]) -> io::Result<Vec<u8>> {
         Compression::Gzip => compress_gzip(bytes, flate2::Compression::default()),
         Compression::Snappy => compress_snappy(bytes),
         Compression::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+            // Kafka's block size. The library would choose 4 MiB above 256 KiB, and every reader of the batch would
+            // then allocate two buffers of that size.
+            let frame = lz4_flex::frame::FrameInfo::new().block_size(lz4_flex::frame::BlockSize::Max64KB);
+            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
             encoder.write_all(bytes)?;
             encoder.finish().map_err(io::Error::other)
         }
@@ -261,6 +264,12 @@ mod tests {
         for (compression, bytes) in samples(&plain) {
             assert_eq!(inflate(compression, &bytes).as_deref(), Ok(plain.as_slice()), "{compression:?}");
         }
+    }
+
+    #[test]
+    fn lz4_is_written_in_blocks_of_64_kib() {
+        let block_size_code = compress(Compression::Lz4, &vec![0; 1 << 20]).unwrap()[5] >> 4;
+        assert_eq!(block_size_code, 4);
     }
 
     #[test]
