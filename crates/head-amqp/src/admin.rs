@@ -5,6 +5,7 @@
 
 use crate::errors::Refusal;
 use crate::map::record::Writer;
+use crate::map::typed::Typed;
 use crate::session::{ChannelKey, Publish, PublishRequestId, publish_checks};
 use crate::verbs::{self, Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY};
 use crate::wire::methods::BasicPublish;
@@ -15,6 +16,7 @@ use kernel::api::queue::{Delivery, Route};
 use kernel::auth::Principal;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::Now;
+use model::format::FormatGate;
 use model::random::Random;
 
 pub use crate::map::record::Message;
@@ -78,8 +80,8 @@ pub fn built_in_exchanges(policies: &Policies, seed: u64) -> Vec<Command> {
 ///
 /// # Errors
 /// The refusal that a client would get.
-pub fn encode_message(now: Now, who: &Ctx, message: Message) -> Result<Route, Refusal> {
-    encode(now, message, Some(&user_name(who)))
+pub fn encode_message(now: Now, format: &FormatGate, who: &Ctx, message: Message) -> Result<Route, Refusal> {
+    encode(now, format, message, Some(&user_name(who)))
 }
 
 /// Translates a message that another broker has routed already, for one queue. The message keeps its exchange, its
@@ -87,12 +89,12 @@ pub fn encode_message(now: Now, who: &Ctx, message: Message) -> Result<Route, Re
 ///
 /// # Errors
 /// A property is malformed.
-pub fn encode_moved(now: Now, queue: &str, message: Message) -> Result<Route, Refusal> {
-    let Route { batch, origin, priority, ttl_ms, .. } = encode(now, message, None)?;
+pub fn encode_moved(now: Now, format: &FormatGate, queue: &str, message: Message) -> Result<Route, Refusal> {
+    let Route { batch, origin, priority, ttl_ms, .. } = encode(now, format, message, None)?;
     Ok(Route { priority, ttl_ms, ..Route::plain("".into(), vec![queue.to_owned().into()], batch, origin) })
 }
 
-fn encode(now: Now, message: Message, user: Option<&ShortString>) -> Result<Route, Refusal> {
+fn encode(now: Now, format: &FormatGate, message: Message, user: Option<&ShortString>) -> Result<Route, Refusal> {
     let Message { exchange, routing_key, content } = message;
     let method = BasicPublish { exchange, routing_key, mandatory: false, immediate: false };
     let properties = publish_checks::check(&method, content.properties.clone(), user)?;
@@ -101,7 +103,7 @@ fn encode(now: Now, message: Message, user: Option<&ShortString>) -> Result<Rout
     }
     let channel = ChannelKey { number: 0, life: 0 };
     let request_id = PublishRequestId { channel, confirm: None, count: 1, bytes: content.bytes() };
-    let mut writer = Writer::default();
+    let mut writer = Writer::new(Typed::of(format));
     writer.put(now, &Publish { request_id, method, properties, content }, None)?;
     writer.finish().ok_or(Refusal::Internal { what: "a publish produced no record" })
 }

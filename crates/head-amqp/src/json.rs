@@ -20,7 +20,7 @@ pub(crate) fn fields(table: &Table) -> Map<String, serde_json::Value> {
     table.iter().map(|(name, value)| (name.to_string(), value_to_json(value))).collect()
 }
 
-fn value_to_json(value: Value) -> serde_json::Value {
+pub(crate) fn value_to_json(value: Value) -> serde_json::Value {
     match value {
         Value::Bool(value) => value.into(),
         Value::Void => serde_json::Value::Null,

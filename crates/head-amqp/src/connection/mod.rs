@@ -23,6 +23,7 @@ use crate::errors::{ErrorContext, Refusal, of_kernel, of_publish};
 use crate::map;
 use crate::map::policy::Policies;
 use crate::map::record::Writer;
+use crate::map::typed::Typed;
 use crate::session::confirms::Outcome;
 use crate::session::login::Credentials;
 use crate::session::{ChannelKey, Content, Delivery, Publish, PublishRequestId, Request, Session};
@@ -349,6 +350,10 @@ impl Connection {
         }
     }
 
+    fn typed(&self) -> Typed {
+        self.format.as_ref().map_or(Typed::Binary, Typed::of)
+    }
+
     /// An older node cannot decode a return, and treats every requeue alike.
     fn how(&self, settlement: crate::session::Settlement) -> SettleAction {
         match map::how(settlement) {
@@ -456,6 +461,7 @@ impl Connection {
             }
             _ => None,
         };
+        self.writer.typed = self.typed();
         if !self.writer.put(now, publish, reply_to.as_ref())? {
             self.send_publishes();
             self.writer.put(now, publish, reply_to.as_ref())?;

@@ -78,7 +78,7 @@ impl Connection {
         };
         let bytes = content.bytes();
         let request_id = PublishRequestId { channel, confirm: None, count: 1, bytes };
-        let mut writer = Writer::default();
+        let mut writer = Writer::new(self.typed());
         let is_written = writer.put(now, &Publish { request_id, method, properties, content }, None).is_ok();
         let Some(route) = writer.finish().filter(|_| is_written) else { return };
         self.tracer.bytes += bytes;

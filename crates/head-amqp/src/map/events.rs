@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A CloudEvent in binary mode on its way into a record, and back to the headers that its publisher wrote.
 //!
-//! The record holds each attribute as text under its stored name. These marks replace the tags in the header `amqp`:
+//! The record holds each attribute as text under its stored name. The header `amqp` then has these marks:
 //! ```text
-//! spelling u8 | for each header { tag u8, plus 0x80 for an attribute
-//!                                 | [attribute: length + 1 varint and the typed value, or 0 if the text equals it] }
+//! spelling u8 | for each header { its usual mark (`typed.rs`), or for an attribute:
+//!                                 tag u8 plus 0x80 | length + 1 varint and the typed value, or 0 if equal to the text }
 //! ```
 //! Source: the AMQP binding of CloudEvents 1.0.2, which is written for AMQP 1.0.
 
 use super::Number;
+use super::typed::{self, Typed};
 use crate::wire::{Properties, RawField, Table};
 use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, SecondsFormat};
@@ -51,11 +52,11 @@ impl Published {
     }
 
     /// Appends the marks of the fields that the record keeps.
-    pub fn put_marks<'a>(self, fields: impl Iterator<Item = RawField<'a>>, out: &mut Vec<u8>) {
+    pub fn put_marks<'a>(self, fields: impl Iterator<Item = RawField<'a>>, typed: Typed, out: &mut Vec<u8>) {
         out.push(self.0);
         for field in fields {
             match self.stored(&field) {
-                None => out.push(field.tag),
+                None => typed.put_mark(&field, out),
                 Some((_, text)) if text.as_bytes() == field.value => out.extend([field.tag | IS_ATTRIBUTE, 0]),
                 Some(_) => {
                     out.push(field.tag | IS_ATTRIBUTE);
@@ -70,24 +71,23 @@ impl Published {
 /// Rebuilds the publisher's table from `marks`, and takes its headers from the record. `None` if either is malformed.
 #[cold]
 pub fn restore<'a>(
-    marks: &[u8],
+    marks: &'a [u8],
     headers: &mut impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
     is_replaced: impl Fn(&[u8]) -> bool,
 ) -> Option<BytesMut> {
     let (index, mut marks) = marks.split_first()?;
     let spelling = Spelling::OF_TABLES.get(usize::from(*index))?;
     let mut fields = BytesMut::new();
-    while let Some(&mark) = marks.split_off_first() {
-        let (name, value) = headers.next()?;
-        let field = RawField { name, tag: mark & !IS_ATTRIBUTE, value: value.unwrap_or_default() };
+    while let Some(&mark) = marks.first() {
+        let field = typed::restore(&mut marks, headers.next()?)?;
         if mark & IS_ATTRIBUTE != 0 {
-            let name = spelling.header(Spelling::Stored.attribute(name)?);
+            let name = spelling.header(Spelling::Stored.attribute(field.name)?);
             let value = match varint::read_u32(&mut marks)?.checked_sub(1) {
                 Some(bytes) => marks.split_off(..bytes as usize)?,
                 None => field.value,
             };
-            RawField { name: name.as_bytes(), tag: field.tag, value }.put(&mut fields);
-        } else if !is_replaced(name) {
+            RawField { name: name.as_bytes(), tag: mark & !IS_ATTRIBUTE, value }.put(&mut fields);
+        } else if !is_replaced(field.name) {
             field.put(&mut fields);
         }
     }

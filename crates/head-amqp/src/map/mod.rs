@@ -15,6 +15,7 @@ pub mod policy;
 pub mod queue;
 pub mod record;
 pub mod support;
+pub mod typed;
 
 use crate::errors::Refusal;
 use crate::session::Settlement;

@@ -11,11 +11,10 @@
 //! headers            headers of the same names, in order, between `content-encoding` and `correlation-id`
 //! the rest           header `amqp`, always first
 //! ```
-//! A header's value is its AMQP encoding without type and length: plain text, big-endian numbers. The `amqp` header
-//! restores the types:
+//! Every header's value is text or bytes. The `amqp` header restores the types (`typed.rs`):
 //!
 //! ```text
-//! flags u16 | delivery mode u8 if flagged | priority u8 if flagged | exchange short string | one tag u8 per header
+//! flags u16 | delivery mode u8 if flagged | priority u8 if flagged | exchange short string | one mark per header
 //! ```
 //! The flags are the property flags, whose two lowest bits are unused. Bit 0 means that `subject` is the second header.
 //! That header also precedes an application's own `subject`, because other protocols route by the first one.
@@ -26,6 +25,7 @@
 
 use super::events::{self, Published};
 use super::put_short;
+use super::typed::{self, Typed};
 use crate::errors::Refusal;
 use crate::session::publish_checks::expiration_ms;
 use crate::session::{Content, Publish};
@@ -88,6 +88,7 @@ const SHARED_RECORDS_MAX: i32 = 256;
 /// Batches consecutive publishes with the same routing into one route. Reuses its buffers.
 #[derive(Debug, Default)]
 pub struct Writer {
+    pub typed: Typed,
     headers: Vec<u8>,
     tags: Vec<u8>,
     /// Cache of the last exchange name, which most publishes repeat.
@@ -129,6 +130,10 @@ struct RoutingHeaders {
 }
 
 impl Writer {
+    pub fn new(typed: Typed) -> Writer {
+        Writer { typed, ..Writer::default() }
+    }
+
     /// Adds a publish to the open route. Returns false if the publish does not fit; call [`Writer::finish`] and retry.
     /// `reply_to` overrides the property of that name.
     ///
@@ -220,7 +225,7 @@ impl Writer {
             b"x-delay" => found.delay_ms = delay_ms(field),
             name => found.may_be_event |= name.ends_with(b"specversion"),
         }
-        self.tags.push(field.tag);
+        self.typed.put_mark(field, &mut self.tags);
     }
 
     fn scan_event(&mut self, properties: &Properties, headers: &Table, found: &mut RoutingHeaders) {
@@ -228,7 +233,7 @@ impl Writer {
         let Some(event) = found.event else { return };
         found.record_key = found.record_key.take().or_else(|| event.partition_key(headers));
         self.tags.clear();
-        event.put_marks(kept_fields(headers), &mut self.tags);
+        event.put_marks(kept_fields(headers), self.typed, &mut self.tags);
     }
 
     fn record(&mut self, now: Now, publish: &Publish, found: &RoutingHeaders, reply_to: Option<&ShortString>) {
@@ -286,14 +291,17 @@ impl Writer {
                 for field in kept_fields(headers) {
                     match found.event.and_then(|event| event.stored(&field)) {
                         Some((name, text)) => put(out, name.as_bytes(), Some(text.as_bytes())),
-                        None => put(out, field.name, (field.tag != b'V').then_some(field.value)),
+                        None => match self.typed.text_of(&field) {
+                            Some(text) => put(out, field.name, Some(text.as_bytes())),
+                            None => put(out, field.name, (field.tag != b'V').then_some(field.value)),
+                        },
                     }
                 }
             }
             if flag == 5
                 && let Some(timestamp) = properties.timestamp
             {
-                put(out, name(TIMESTAMP), Some(&timestamp.to_be_bytes()));
+                put(out, name(TIMESTAMP), Some(&self.typed.timestamp(timestamp)));
             }
             if let Some(value) = value {
                 let value = reply_to.filter(|_| flag == 9).unwrap_or(value);
@@ -404,13 +412,15 @@ fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) ->
     out.put_u16(0);
     for flag in (LAST..=FIRST).rev() {
         if flag == HEADERS && (has(flags, HEADERS) || additions(None).is_any()) {
-            let tags = if has(flags, HEADERS) && !is_event { marks } else { &[] };
+            let mut marks_left = if has(flags, HEADERS) && !is_event { marks } else { &[] };
             flags |= 1 << HEADERS;
             let is_replaced = |name: &[u8]| additions(None).replace(name);
             let restored = if is_event { Some(events::restore(marks, &mut headers, is_replaced)?) } else { None };
             // `x-death` needs the expiration, which is stored after the headers.
             if delivery.deaths.is_some() && has(flags, EXPIRATION) {
-                let between = tags.len() + usize::from(has(flags, 10)) + usize::from(has(flags, 9));
+                let mut marks = marks_left;
+                let header_count = std::iter::from_fn(|| typed::restore(&mut marks, (b"", None))).count();
+                let between = header_count + usize::from(has(flags, 10)) + usize::from(has(flags, 9));
                 expiration = headers.clone().nth(between).and_then(|(_, value)| value);
             }
             let additions = additions(expiration);
@@ -418,9 +428,8 @@ fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) ->
                 if let Some(restored) = &restored {
                     out.put_slice(restored);
                 }
-                for tag in tags {
-                    let (name, value) = headers.next()?;
-                    let field = RawField { name, tag: *tag, value: value.unwrap_or_default() };
+                while !marks_left.is_empty() {
+                    let field = typed::restore(&mut marks_left, headers.next()?)?;
                     if !additions.replace(field.name) {
                         field.put(out);
                     }
@@ -436,7 +445,7 @@ fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) ->
         match flag {
             DELIVERY_MODE => out.put_u8(delivery_mode),
             PRIORITY => out.put_u8(priority),
-            TIMESTAMP => out.put_slice(headers.next()?.1?.first_chunk::<8>()?),
+            TIMESTAMP => out.put_u64(typed::read_timestamp(headers.next()?.1?)?),
             EXPIRATION if delivery.deaths.is_some() => {
                 // A dead letter loses its expiration, so that it does not expire again.
                 headers.next()?;

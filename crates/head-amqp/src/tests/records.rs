@@ -2,6 +2,7 @@
 //! Messages round-trip through records byte for byte, and every record converts to a valid message.
 
 use crate::map::record::{Writer, message};
+use crate::map::typed::Typed;
 use crate::session::{ChannelKey, Content, Publish, PublishRequestId};
 use crate::wire::methods::BasicPublish;
 use crate::wire::sample::{Sample, Sampler};
@@ -61,9 +62,9 @@ fn an_integer_of_any_width_is_the_same_key_as_its_digits() {
 
 proptest! {
     #[test]
-    fn a_message_comes_back_byte_for_byte(seed in any::<Vec<u8>>(), body in any::<Vec<u8>>()) {
+    fn a_message_comes_back_byte_for_byte(seed in any::<Vec<u8>>(), body in any::<Vec<u8>>(), is_old: bool) {
         let publish = publish(seed, &body);
-        let mut writer = Writer::default();
+        let mut writer = Writer::new(if is_old { Typed::Binary } else { Typed::Text });
         prop_assert_eq!(writer.put(Now::default(), &publish, None), Ok(true));
         let route = writer.finish().unwrap();
         prop_assert_eq!(&route.keys, &[publish.method.routing_key.bytes()]);

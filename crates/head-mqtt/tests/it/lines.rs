@@ -208,7 +208,7 @@ impl Body<'_> {
     }
 }
 
-fn shown(bytes: &[u8]) -> String {
+pub fn shown(bytes: &[u8]) -> String {
     let one = |byte: &u8| if byte.is_ascii_graphic() { char::from(*byte).into() } else { format!("%{byte:02X}") };
     match bytes {
         [] => "-".to_owned(),

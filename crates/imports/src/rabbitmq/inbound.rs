@@ -139,7 +139,12 @@ impl Inbound<'_> {
                 let tag = delivery.delivery_tag;
                 let body_bytes = content.body.len() as u64;
                 let message = Message { exchange: delivery.exchange, routing_key: delivery.routing_key, content };
-                match admin::encode_moved(self.local.now(), &self.route.names.local, message) {
+                match admin::encode_moved(
+                    self.local.now(),
+                    self.local.catalog().format(),
+                    &self.route.names.local,
+                    message,
+                ) {
                     Ok(publish) => {
                         self.held_bytes += publish.batch.bytes().len();
                         self.held.push_back(Held { tag, publish, body_bytes });

@@ -102,7 +102,8 @@ impl QueueDialect for AmqpDialect {
         let properties = properties_bytes(&read_properties(&envelope.properties)?);
         let content = Content { properties: within_a_frame(properties)?, body: envelope.body };
         let message = Message { exchange: short(&envelope.exchange)?, routing_key: short(&envelope.key)?, content };
-        head_amqp::admin::encode_message(scope.host.now(), &scope.ctx, message).map_err(refused)
+        head_amqp::admin::encode_message(scope.host.now(), scope.catalog().format(), &scope.ctx, message)
+            .map_err(refused)
     }
 
     fn decode_message(&self, delivery: &Delivery) -> Option<Envelope> {

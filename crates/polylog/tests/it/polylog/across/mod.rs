@@ -5,6 +5,7 @@
 //! A reader describes each message in one line (`read.rs`), and a test states that line for both kinds.
 //! Source: `docs/user/one-topic-four-protocols.md`.
 
+mod meaning;
 mod read;
 mod write;
 
@@ -79,8 +80,8 @@ fn mqtt_reads_what_kafka_wrote() {
 
 #[test]
 fn kafka_reads_what_amqp_wrote() {
-    let full = "kN stated amqp=… subject=paid x-key=kN region=eu correlation-id=c message-id=m timestamp=…";
-    check(&ORDERS, write::amqp, read::kafka, [full, "kN arrival amqp=… subject=kN subject=hello count=…"]);
+    let full = "kN stated amqp=… subject=paid x-key=kN region=eu correlation-id=c message-id=m timestamp=1615872048";
+    check(&ORDERS, write::amqp, read::kafka, [full, "kN arrival amqp=… subject=kN subject=hello count=7"]);
 }
 
 #[test]
@@ -91,19 +92,21 @@ fn amqp_reads_what_amqp_wrote() {
 
 #[test]
 fn rocketmq_reads_what_amqp_wrote() {
-    let full = "stated stated TAGS=paid x-key=kN region=eu CORRELATION_ID=c UNIQ_KEY=m KEYS=kN __SHARDINGKEY=kN";
+    let full = "stated stated TAGS=paid x-key=kN region=eu CORRELATION_ID=c UNIQ_KEY=m \
+                timestamp=1615872048 KEYS=kN __SHARDINGKEY=kN";
     check(
         &ORDERS,
         write::amqp,
         read::rocketmq,
-        [full, "arrival arrival TAGS=kN subject=hello KEYS=kN __SHARDINGKEY=kN"],
+        [full, "arrival arrival TAGS=kN subject=hello count=7 KEYS=kN __SHARDINGKEY=kN"],
     );
 }
 
 #[test]
 fn mqtt_reads_what_amqp_wrote() {
-    let full = "orders/paid qos=1 user=x-key:kN user=region:eu correlation=c user=message-id:m";
-    check(&ORDERS, write::amqp, read::mqtt, [full, "orders/kN qos=1 user=subject:hello"]);
+    let full =
+        "orders/paid qos=1 user=x-key:kN user=region:eu correlation=c user=message-id:m user=timestamp:1615872048";
+    check(&ORDERS, write::amqp, read::mqtt, [full, "orders/kN qos=1 user=subject:hello user=count:7"]);
 }
 
 #[test]
