@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The triggers and webhooks of all namespaces on `/metrics`.
+//! The triggers, webhooks and schedules of all namespaces on `/metrics`.
 //!
 //! Owns: the names of these metrics, and the bound on their series. Must not know: how an event travels.
 
 use crate::exporter::{Cache, Exporter, Scrape};
 use ops::admin::ErrorKind;
 use ops::admin::events::Census;
+use ops::admin::events::schedules::Schedule;
 use ops::admin::events::shapes::{Trigger, Webhook};
 use ops::admin::host::{Host, Pending};
 use ops::metrics::page::Measure::{Count, Seconds};
@@ -21,6 +22,7 @@ pub struct EventExporter(Cache<Stats>);
 struct Stats {
     triggers: Vec<(Vec<Label>, Trigger)>,
     webhooks: Vec<(Vec<Label>, Webhook)>,
+    schedules: Vec<(Vec<Label>, Schedule)>,
 }
 
 impl Exporter for EventExporter {
@@ -47,10 +49,15 @@ async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Stats> {
 
 impl Stats {
     /// Definitions in trouble come first, so that the bound on series hides healthy definitions.
-    fn add(&mut self, Census { namespace, triggers, webhooks }: Census, series_max: usize) {
+    fn add(&mut self, Census { namespace, triggers, webhooks, schedules }: Census, series_max: usize) {
         let labels = |name: &str| vec![("vhost", namespace.to_string()), ("name", name.to_owned())];
         self.triggers.extend(triggers.into_iter().map(|it| (labels(&it.name), it)));
         self.webhooks.extend(webhooks.into_iter().map(|it| (labels(&it.name), it)));
+        self.schedules.extend(schedules.into_iter().map(|it| (labels(&it.name), it)));
+        if self.schedules.len() > series_max {
+            self.schedules.sort_by_key(|(_, it)| (it.state, it.skipped == 0));
+            self.schedules.truncate(series_max);
+        }
         if self.triggers.len().max(self.webhooks.len()) > series_max {
             self.triggers.sort_by_key(|(_, it)| (it.state, it.lost == 0));
             self.webhooks.sort_by_key(|(_, it)| it.state);
@@ -72,6 +79,13 @@ impl Stats {
         page.levels("trigger_dead_letters", Count, "Waiting dead letters of a trigger", dead)?;
         let help = "Records that retention removed before a trigger had read them";
         page.counts("trigger_lost_records", Count, help, each(all, |it| it.lost))
+    }
+
+    fn write_schedules(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let states = split(&self.schedules, "state", |it| [(it.state.as_str(), 1)]);
+        page.levels("schedule_state", Count, "1 for the present state of a schedule", states)?;
+        let firings = split(&self.schedules, "outcome", |it| [("fired", it.fired), ("skipped", it.skipped)]);
+        page.counts("schedule_firings", Count, "Firings of a schedule, by outcome", firings)
     }
 
     fn write_webhooks(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -110,7 +124,11 @@ fn split<T, const N: usize>(
 }
 
 fn text(stats: Arc<Stats>) -> Result<String, fmt::Error> {
-    render(move |page| stats.write_triggers(page).and_then(|()| stats.write_webhooks(page)))
+    render(move |page| {
+        stats.write_triggers(page)?;
+        stats.write_schedules(page)?;
+        stats.write_webhooks(page)
+    })
 }
 
 #[cfg(test)]
@@ -122,14 +140,16 @@ pub mod tests {
         let mut both = serde_json::json!({
             "name": "a", "state": "running", "topic": "t", "pattern": {}, "targets": [],
             "url": "", "headers": [], "mode": "binary", "ordered": false,
+            "expression": "", "time_zone": "", "target": {}, "payload": "", "fired": 0, "skipped": 0,
         });
         let counts = "backlog backlog_bytes replaying matched delivered failed dead lost dead_letters replies took_ms \
             failure_streak in_flight_max timeout_ms age_ms_max queue_bytes_max created_at_ms changed_at_ms";
         counts.split_whitespace().for_each(|field| both[field] = 0.into());
         let triggers = vec![serde_json::from_value(both.clone()).unwrap()];
+        let schedules = vec![serde_json::from_value(both.clone()).unwrap()];
         let mut stats = Stats::default();
         let webhooks = vec![serde_json::from_value(both).unwrap()];
-        stats.add(Census { namespace: "/".into(), triggers, webhooks }, 1);
+        stats.add(Census { namespace: "/".into(), triggers, webhooks, schedules }, 1);
         text(Arc::new(stats))
     }
 }

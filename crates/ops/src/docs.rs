@@ -56,6 +56,7 @@ links! {
     PRODUCE "cli" "#writing",
     QUEUES "cli" "#queues-exchanges-and-bindings",
     QUOTAS "quotas" "",
+    SCHEDULES "schedules" "",
     SCHEMAS "schemas" "",
     SETTINGS "central-settings" "",
     SQL "sql" "",

@@ -33,7 +33,7 @@ pub use model::fanout::HOPS_MAX;
 pub const NAME_BYTES_MAX: usize = 128;
 pub const TARGETS_MAX: usize = 5;
 pub const TRIGGERS_PER_TOPIC_MAX: SharedLimit = SharedLimit::new(300);
-/// A namespace has at most this many triggers, and as many webhooks.
+/// A namespace has at most this many definitions of each kind.
 pub const PER_NAMESPACE_MAX: SharedLimit = SharedLimit::new(2_000);
 /// A larger topic takes no new trigger, and pauses its triggers.
 pub const PARTITIONS_MAX: usize = 1_024;
@@ -48,11 +48,15 @@ pub const TIMEOUT_MS_MAX: u64 = 5 * 60 * 1_000;
 /// arrival, and ends the records of a webhook that stays paused this much longer.
 const UNSENT_GRACE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 const DEAD_SUFFIX: &str = ".dead";
+/// The longest routing key that every protocol can carry.
+const KEY_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub enum Kind {
     Trigger,
     Webhook,
+    /// Needs format 5.
+    Schedule,
 }
 
 /// Sends the matching events of a topic to targets.
@@ -188,6 +192,11 @@ pub enum Cause {
 }
 
 impl Kind {
+    /// The other kinds have no queues. The rights on the name [`Kind::queue`] guard their definitions all the same.
+    pub fn has_queues(self) -> bool {
+        matches!(self, Kind::Trigger | Kind::Webhook)
+    }
+
     /// `trigger.NAME` takes redriven dead letters. `webhook.NAME` holds the records that wait for the endpoint.
     pub fn queue(self, name: &str) -> String {
         format!("{self}.{name}")
@@ -203,6 +212,7 @@ impl fmt::Display for Kind {
         out.write_str(match self {
             Kind::Trigger => "trigger",
             Kind::Webhook => "webhook",
+            Kind::Schedule => "schedule",
         })
     }
 }
@@ -238,7 +248,7 @@ impl Trigger {
         if !ctx.allows_topic(&self.topic, Action::Read) {
             return Some(format!("read topic {}", self.topic));
         }
-        self.targets.iter().find(|target| !target.to.is_writable(ctx)).map(|target| format!("write {}", target.to))
+        self.targets.iter().find_map(|target| target.to.missing_right(ctx))
     }
 }
 
@@ -257,6 +267,23 @@ impl Destination {
             Self::Topic(name) | Self::Queue(name) | Self::Webhook(name) => name,
             Self::Exchange { name, .. } | Self::GroupedQueue { name, .. } => name,
         }
+    }
+
+    /// # Errors
+    /// The name is empty, or the routing key is too long.
+    pub fn check(&self) -> Result<(), String> {
+        if self.name().is_empty() {
+            return Err("a target needs a name".to_owned());
+        }
+        if matches!(self, Destination::Exchange { key: Some(key), .. } if key.len() > KEY_BYTES_MAX) {
+            return Err(format!("a routing key has at most {KEY_BYTES_MAX} bytes"));
+        }
+        Ok(())
+    }
+
+    /// The right to write here, such as `write queue jobs`, if `ctx` lacks that right.
+    pub fn missing_right(&self, ctx: &Ctx) -> Option<String> {
+        (!self.is_writable(ctx)).then(|| format!("write {self}"))
     }
 
     /// The topic of a queue's name also gets the queue's records, and only a topic's right heeds limits on keys.

@@ -18,6 +18,7 @@ pub mod pattern;
 pub mod requests;
 mod round;
 pub mod router;
+pub mod schedule;
 pub mod sender;
 pub mod signature;
 pub mod transform;

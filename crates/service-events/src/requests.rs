@@ -13,6 +13,7 @@
 //! The owner, and every reader of one of these queues, may see a definition.
 
 use crate::definitions::{Cause, EVENTS, Kind, Owner, Pause, Sealed, Secrets, Trigger, Webhook};
+use crate::schedule::{Progress, Schedule};
 use borsh::{BorshDeserialize, BorshSerialize};
 use kernel::api::command::{Isolation, Locate, LocateBy};
 use kernel::api::error::{CoordinatorError, Full};
@@ -69,6 +70,8 @@ requests! {
     1: DescribeTrigger => TriggerStatus,
     2: ListWebhooks => Page<WebhookStatus>,
     3: DescribeWebhook => WebhookStatus,
+    4: ListSchedules => Page<ScheduleStatus>,
+    5: DescribeSchedule => ScheduleStatus,
     32: Follow => Vec<Update>,
     33: Report => (),
     64: PutTrigger => Saved,
@@ -80,6 +83,7 @@ requests! {
     70: Rotate => (),
     71: Purge => (),
     72: SetOwner => Owner,
+    73: PutSchedule => Saved,
 }
 
 /// A refused request has changed nothing. Each text is a sentence without its full stop.
@@ -127,6 +131,14 @@ pub struct PutWebhook {
     pub replaces_secret: bool,
     /// `None` keeps the headers. Only the owner may keep them for another URL.
     pub headers: Option<Vec<(String, Sealed)>>,
+    /// False refuses an existing name.
+    pub may_change: bool,
+}
+
+/// Creates or changes a schedule. Another expression or time zone starts now. Needs format 5.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct PutSchedule {
+    pub schedule: Schedule,
     /// False refuses an existing name.
     pub may_change: bool,
 }
@@ -210,7 +222,25 @@ pub struct DescribeTrigger(pub String);
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct DescribeWebhook(pub String);
 
-/// The facts that triggers and webhooks share.
+/// Lists the schedules that the caller may see, after this name. Needs format 5.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct ListSchedules(pub Option<String>);
+
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct DescribeSchedule(pub String);
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ScheduleStatus {
+    pub schedule: Schedule,
+    pub status: DefinitionStatus,
+    /// The argument of [`Schedule::times`].
+    pub start_ms: u64,
+    pub progress: Progress,
+    /// The reason why a due firing is not published yet.
+    pub delay: Option<String>,
+}
+
+/// The facts that all kinds of definitions share.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DefinitionStatus {
     pub owner: Owner,

@@ -21,6 +21,7 @@ use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSo
 use ops::admin::definitions::{AppliedDefinitions, ApplyDefinitions, ExportedDefinitions};
 use ops::admin::encryption::Encryption;
 use ops::admin::events::Kind;
+use ops::admin::events::schedules::{NewSchedule, Schedule};
 use ops::admin::events::shapes::{
     NewOwner, NewPause, NewTrigger, NewWebhook, SavedTrigger, SavedWebhook, TestedEvents, Trigger,
 };
@@ -394,6 +395,28 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Starts a job that gives a trigger's dead letters another try.
     redrive_trigger: POST "/v1/triggers/{name}/redrive", Connect, [NAMESPACE] (job: NewJob) -> StartedJob =
         call.admin()?.redrive_definition(call.namespace(), Kind::Trigger, call.name(), job).await;
+
+    /// Lists schedules with their next firings.
+    schedules: GET "/v1/schedules", Connect, [NAMESPACE, LIST] -> Page<Schedule> =
+        call.admin()?.schedules(call.namespace(), &call.query()?).await;
+    /// Describes a schedule.
+    schedule: GET "/v1/schedules/{name}", Connect, [NAMESPACE] -> Schedule =
+        call.admin()?.schedule(call.namespace(), call.name()).await;
+    /// Creates or changes a schedule.
+    save_schedule: PUT "/v1/schedules/{name}", Connect, [NAMESPACE] (new: NewSchedule) -> Saved =
+        call.admin()?.save_schedule(call.namespace(), call.name(), new).await;
+    /// Deletes a schedule. Its published events stay.
+    delete_schedule: DELETE "/v1/schedules/{name}", Connect, [NAMESPACE] =
+        call.admin()?.delete_definition(call.namespace(), Kind::Schedule, call.name()).await;
+    /// Pauses a schedule, which skips the firings of the pause.
+    pause_schedule: POST "/v1/schedules/{name}/pause", Connect, [NAMESPACE] (pause: NewPause) =
+        call.admin()?.pause_definition(call.namespace(), Kind::Schedule, call.name(), pause).await;
+    /// Resumes a paused schedule.
+    resume_schedule: POST "/v1/schedules/{name}/resume", Connect, [NAMESPACE] =
+        call.admin()?.resume_definition(call.namespace(), Kind::Schedule, call.name()).await;
+    /// Gives a schedule another owner, with whose rights it also publishes the firings that have waited.
+    set_schedule_owner: POST "/v1/schedules/{name}/owner", Connect, [NAMESPACE] (owner: NewOwner) =
+        call.admin()?.set_definition_owner(call.namespace(), Kind::Schedule, call.name(), owner).await;
 
     /// Lists webhooks with their backlogs.
     webhooks: GET "/v1/webhooks", Connect, [NAMESPACE, LIST] -> Page<Webhook> =

@@ -89,6 +89,9 @@ pub enum Command {
     /// Post signed events to HTTP endpoints
     #[command(subcommand)]
     Webhook(events::WebhookCommand),
+    /// Publish an event by cron, at a rate or at one time
+    #[command(subcommand)]
+    Schedule(events::ScheduleCommand),
     /// List, redrive and discard dead letters
     #[command(subcommand)]
     DeadLetters(dead_letters::DeadLettersCommand),
@@ -173,6 +176,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Messages, &["queue", "dead-letters"], "Manage queues, and send failed messages back"),
     Row::new(Task::Messages, &["exchange", "binding", "policy"], "Route messages; configure many queues at once"),
     Row::new(Task::Messages, &["trigger", "webhook"], "Filter events, and push them to HTTP endpoints"),
+    Row::new(Task::Messages, &["schedule"], "Get events from a clock"),
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain and replace nodes, move and add shards"),
@@ -198,6 +202,7 @@ impl Command {
             Command::Queue(command) => (command.run(), docs::QUEUES),
             Command::Trigger(command) => (command.run(), docs::EVENTS),
             Command::Webhook(command) => (command.run(), docs::EVENTS),
+            Command::Schedule(command) => (command.run(), docs::SCHEDULES),
             Command::DeadLetters(command) => (command.run(), docs::DEAD_LETTERS),
             Command::Exchange(command) => (command.run(), docs::QUEUES),
             Command::Binding(command) => (command.run(), docs::QUEUES),

@@ -12,6 +12,7 @@ mod input;
 mod jobs;
 mod links;
 mod row;
+mod schedules;
 mod schemas;
 mod settings;
 mod sql_jobs;
@@ -48,6 +49,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .chain(links::ACTIONS)
         .chain(sql_jobs::ACTIONS)
         .chain(alerts::ACTIONS)
+        .chain(schedules::ACTIONS)
         .chain(schemas::ACTIONS)
         .chain(settings::ACTIONS)
         .chain(trace::ACTIONS)
@@ -278,6 +280,7 @@ fn section_of(page: &str) -> &str {
         "subject" => "schemas",
         "trigger" => "triggers",
         "webhook" => "webhooks",
+        "schedule" => "schedules",
         "link" => "links",
         "user" => "access",
         list => list,

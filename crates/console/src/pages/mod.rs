@@ -24,6 +24,7 @@ mod placement;
 mod queues;
 mod quotas;
 mod routing;
+mod schedules;
 mod schemas;
 mod search;
 mod settings;
@@ -67,6 +68,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "trigger" => triggers::one(view).await,
         "webhooks" => webhooks::list(view).await,
         "webhook" => webhooks::one(view).await,
+        "schedules" => schedules::list(view).await,
+        "schedule" => schedules::one(view).await,
         "groups" => groups::list(view).await,
         "group" => groups::one(view).await,
         "dead-letters" => dead_letters::list(view).await,

@@ -12,6 +12,7 @@ pub fn badge(view: &View, of: DeliveryState) -> Markup {
         DeliveryState::Running => (Tone::Good, ("Running", "运行中")),
         DeliveryState::Failing => (Tone::Warn, ("Failing", "调用失败")),
         DeliveryState::Paused => (Tone::Idle, ("Paused", "已暂停")),
+        DeliveryState::Finished => (Tone::Idle, ("Finished", "已结束")),
         DeliveryState::Stopped => (Tone::Bad, ("Stopped", "已停止")),
     };
     state(tone, view.t(word))
@@ -36,7 +37,8 @@ pub fn pause_notice(view: &View, of: DeliveryState, reason: Option<&str>) -> Mar
             notice(Tone::Bad, view.t(("The broker has stopped the delivery:", "服务器已停止投递：")), reason)
         }
         DeliveryState::Paused if reason.is_some() => notice(Tone::Idle, view.t(("Paused:", "暂停原因：")), reason),
-        DeliveryState::Paused | DeliveryState::Running | DeliveryState::Failing => html! {},
+        DeliveryState::Failing if reason.is_some() => notice(Tone::Warn, view.t(("Waiting:", "等待原因：")), reason),
+        DeliveryState::Paused | DeliveryState::Running | DeliveryState::Failing | DeliveryState::Finished => html! {},
     }
 }
 

@@ -99,6 +99,7 @@ kinds! {
     Queue             "queues"              Stays Stays Goes      yes  yes     yes    yes    yes      yes;
     Webhook           "webhooks"            Stays Stops Goes      yes  no      yes    yes    yes      yes;
     Trigger           "triggers"            Stops Stops Goes      yes  no      yes    yes    yes      yes;
+    Schedule          "schedules"           Stops Stops Goes      yes  no      yes    yes    yes      yes;
     Binding           "bindings"            Goes  Stays Goes      yes  yes     yes    yes    yes      yes;
     Recording         "mqtt_recordings"     Goes  Stays Goes      yes  yes     yes    yes    yes      yes;
     CommandTopic      "mqtt_command_topics" Stays Stays Goes      yes  yes     yes    yes    yes      yes;

@@ -29,13 +29,14 @@ use std::sync::Arc;
 
 /// The stored size of a definition. A pattern and five transforms of the greatest lengths fit.
 const DEFINITION_BYTES_MAX: usize = 128 * 1024;
-/// The longest routing key that every protocol can carry.
-const KEY_BYTES_MAX: usize = 255;
 
 /// Adds the deletion of a definition and of its queues. The caller has checked the right.
 fn add_deletion(decision: &mut Decision, ctx: &Ctx, id: &Id) {
     decision.pairs.push(KvPair { key: id.key(), value: None });
-    decision.inline_commands.extend(id.queues().map(|name| queue_deletion(ctx, name.into())));
+    if id.kind == Kind::Schedule {
+        decision.pairs.push(KvPair { key: id.progress_key(), value: None });
+    }
+    decision.inline_commands.extend(id.queues().into_iter().map(|name| queue_deletion(ctx, name.into())));
 }
 
 pub(super) fn queue_deletion(ctx: &Ctx, name: Arc<str>) -> InlineCommand {
@@ -46,13 +47,13 @@ pub(super) fn queue_deletion(ctx: &Ctx, name: Arc<str>) -> InlineCommand {
 /// Checks that the caller may configure both queues of a definition.
 fn check_right(call: &Call, id: &Id, action: Action) -> Result<(), EventsError> {
     let is_closed = |name: &String| !call.ctx.may(Resource::Queue { namespace: id.namespace, name }, action);
-    match id.queues().into_iter().find(is_closed) {
+    match id.guarded_names().into_iter().find(is_closed) {
         Some(name) => Err(EventsError::Denied(format!("changing the {id} needs the right to configure queue {name}"))),
         None => Ok(()),
     }
 }
 
-fn require_rights(call: &Call, id: &Id, missing: Option<String>) -> Result<(), EventsError> {
+pub(super) fn require_rights(call: &Call, id: &Id, missing: Option<String>) -> Result<(), EventsError> {
     let Some(right) = missing else { return Ok(()) };
     call.ctx.refused(id, "permission", format_args!("access denied: the user lacks the right to {right}"));
     Err(EventsError::Denied(format!("the {id} needs the right to {right}")))
@@ -78,12 +79,7 @@ fn check_trigger(trigger: &Trigger) -> Result<(), String> {
         return Err(format!("a trigger has 1 to {TARGETS_MAX} targets"));
     }
     for target in &trigger.targets {
-        if target.to.name().is_empty() {
-            return Err("a target needs a name".to_owned());
-        }
-        if matches!(&target.to, Destination::Exchange { key: Some(key), .. } if key.len() > KEY_BYTES_MAX) {
-            return Err(format!("a routing key has at most {KEY_BYTES_MAX} bytes"));
-        }
+        target.to.check()?;
         Grouping::of(&trigger.name, &target.to)?;
         if let Some(Err(error)) = target.transform.as_ref().map(|text| text.compile()) {
             return Err(format!("the transform for {} is invalid: {error}", target.to));
@@ -106,16 +102,7 @@ impl Events {
         require_rights(call, &id, trigger.missing_right(&call.ctx))?;
         let topic = self.topic(call, &trigger.topic)?;
         for target in &trigger.targets {
-            match &target.to {
-                Destination::Topic(name) => drop(self.topic(call, name)?),
-                Destination::Webhook(name) => {
-                    let webhook = Id { kind: Kind::Webhook, name: name.clone(), ..id };
-                    if !self.store.entries.contains_key(&webhook) {
-                        return Err(EventsError::Invalid(not_found(&webhook).to_string()));
-                    }
-                }
-                Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Exchange { .. } => {}
-            }
+            self.find_target(call, &target.to)?;
         }
         self.check_circles(id.namespace, &trigger)?;
         // A trigger whose topic was deleted begins anew at the end of a later topic with the same name.
@@ -172,7 +159,7 @@ impl Events {
             return Err(EventsError::Denied("only an administrator deletes all triggers and webhooks".to_owned()));
         }
         let mut decision = Decision::default();
-        for kind in [Kind::Trigger, Kind::Webhook] {
+        for kind in [Kind::Trigger, Kind::Webhook, Kind::Schedule] {
             for (id, _) in self.store.starting_at(call.ctx.namespace, kind, "") {
                 add_deletion(&mut decision, &call.ctx, id);
             }
@@ -198,6 +185,9 @@ impl Events {
         let (id, entry) = self.changeable(call, kind, name, Action::AlterSettings)?;
         let mut definition = entry.definition.clone();
         check_owner_exists(&id, &definition)?;
+        if let Body::Schedule(_, start) = &mut definition.body {
+            start.resumed_ms = call.now.wall_ms;
+        }
         match entry.authorized_owner.as_ref().err() {
             None if definition.pause.take().is_none() => Ok(call.answer::<Resume>((), Decision::default())),
             None => Ok(self.keep::<Resume>(call, &id, definition)),
@@ -333,7 +323,7 @@ impl Events {
     }
 
     /// Checks the name of a definition that the caller wants to save. Returns the present definition.
-    fn admit(&self, call: &Call, id: &Id, may_change: bool) -> Result<Option<Definition>, EventsError> {
+    pub(super) fn admit(&self, call: &Call, id: &Id, may_change: bool) -> Result<Option<Definition>, EventsError> {
         check_name(&id.name).map_err(EventsError::Invalid)?;
         check_right(call, id, Action::Create)?;
         // A topic with the name of one of the queues gets that queue's records, and so its sources.
@@ -351,6 +341,19 @@ impl Events {
                 let checked = PER_NAMESPACE_MAX.check(usage, format_args!("{}s of a namespace", id.kind));
                 checked.map(|()| None).map_err(|bound| too_many(call, id, bound))
             }
+        }
+    }
+
+    /// Only an inline command finds a queue or an exchange, so `saving.rs` looks for those.
+    pub(super) fn find_target(&self, call: &Call, to: &Destination) -> Result<(), EventsError> {
+        match to {
+            Destination::Topic(name) => self.topic(call, name).map(drop),
+            Destination::Webhook(name) => {
+                let webhook = Id { namespace: call.ctx.namespace, kind: Kind::Webhook, name: name.clone() };
+                let missing = || EventsError::Invalid(not_found(&webhook).to_string());
+                self.store.entries.get(&webhook).map(drop).ok_or_else(missing)
+            }
+            Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Exchange { .. } => Ok(()),
         }
     }
 

@@ -61,7 +61,7 @@ impl Followers {
                 && let Some(id) = follower.changed.pop_first()
             {
                 let working = store.entries.get(&id).filter(|entry| entry.working_ctx().is_some());
-                let active = working.map(|entry| active(store, entry));
+                let active = working.and_then(|entry| active(store, entry));
                 let update = Update { namespace: id.namespace, name: id.name, active };
                 bytes += borsh::object_length(&update).unwrap_or(PAGE_BYTES);
                 updates.push(update);
@@ -72,10 +72,10 @@ impl Followers {
     }
 }
 
-fn active(store: &Store, entry: &Entry) -> Active {
+fn active(store: &Store, entry: &Entry) -> Option<Active> {
     let owner = entry.definition.owner.clone();
     let revision = entry.definition.revision;
-    match &entry.definition.body {
+    Some(match &entry.definition.body {
         Body::Trigger(trigger, run) => {
             let topic = TopicId(run.topic);
             let cursors = store.cursors(run);
@@ -84,5 +84,6 @@ fn active(store: &Store, entry: &Entry) -> Active {
         Body::Webhook(webhook, secrets) => {
             Active::Webhook(ActiveWebhook { webhook: webhook.clone(), secrets: secrets.clone(), owner, revision })
         }
-    }
+        _ => return None,
+    })
 }

@@ -7,6 +7,7 @@
 //! - The deletion of a user pauses that user's definitions durably. A later user of the same name inherits nothing.
 //! - The deletion of a topic stops its triggers, which keep their dead letters. The kernel keeps their cursors with the
 //!   topic, so they go on if the topic is restored under its name.
+//! - The deletion of a topic also stops the definitions that publish only to it, until a topic has that name again.
 //! - A trigger's key-value pair grows with its topic, so the owner pays for the new partitions.
 //! - A mirror pauses every definition, and leaves the cleanup to the home site.
 
@@ -79,6 +80,10 @@ impl Maintenance {
             );
             return Err(Pause { cause: Cause::Topic, reason });
         }
+        if let Some(topic) = definition.target_topic().filter(|topic| catalog.by_name(&ctx, topic).is_none()) {
+            let reason = format!("the topic {topic} was deleted; run `polylog topic restore {topic}`, or create it");
+            return Err(Pause { cause: Cause::Topic, reason });
+        }
         if partition_count(catalog, id, definition) > PARTITIONS_MAX {
             let reason = format!("the topic has more than {PARTITIONS_MAX} partitions");
             return Err(Pause { cause: Cause::Topic, reason });
@@ -136,6 +141,14 @@ impl Events {
                 }
             }
         }
+        for (id, entry) in &self.store.entries {
+            if let Some(topic) = entry.definition.target_topic() {
+                let broker = system_ctx(id.namespace, NOBODY);
+                let has_changed =
+                    self.catalog.by_name(&broker, topic).is_some() != catalog.by_name(&broker, topic).is_some();
+                self.maintenance.has_new_rights |= has_changed;
+            }
+        }
         self.catalog = catalog.clone();
     }
 
@@ -149,6 +162,7 @@ impl Events {
                 self.maintenance.authorized_owner(&self.access, &self.catalog, id, &entry.definition);
             if authorized_owner.is_ok() != entry.authorized_owner.is_ok() {
                 self.followers.tell(id);
+                self.timers.wake(id);
             }
             entry.authorized_owner = authorized_owner;
         }

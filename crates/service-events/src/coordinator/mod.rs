@@ -7,6 +7,7 @@
 //! | `changes.rs`, `saving.rs` | the requests that change a definition, and the queues of a definition |
 //! | `queries.rs` | lists, descriptions and the sender's reports |
 //! | `rounds.rs` | the router's copies, in one frame with their cursors |
+//! | `schedules.rs` | the firings of schedules, in one frame with their positions |
 //! | `followers.rs` | the sessions that wait for changes |
 //! | `maintenance.rs` | the consequences of changed rights, users and topics |
 //!
@@ -18,10 +19,12 @@ mod maintenance;
 mod queries;
 mod rounds;
 mod saving;
+mod schedules;
 mod store;
 
 use crate::definitions::EVENTS;
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, FIRST_CHANGE, FIRST_VOLATILE, Follow};
+use crate::requests::{DescribeSchedule, ListSchedules, PutSchedule};
 use crate::requests::{ListTriggers, ListWebhooks, Purge, PutTrigger, PutWebhook, Replay, Report, Request, Resume};
 use crate::requests::{Rotate, SetOwner, SetPause, WORDS_BYTES_MAX};
 use crate::round::TriggerRound;
@@ -46,6 +49,7 @@ struct Events {
     store: Store,
     followers: Followers,
     maintenance: Maintenance,
+    timers: schedules::Timers,
     catalog: Catalog,
     access: Arc<Access>,
     /// The capacity of the latest request.
@@ -59,6 +63,7 @@ struct Events {
 enum Acting {
     Saving(Box<saving::Saving>),
     Round(rounds::OpenRound),
+    Firing(Vec<schedules::Firing>),
 }
 
 /// One request's caller and time.
@@ -125,6 +130,9 @@ impl Events {
             ListWebhooks::NUMBER => Ok(self.list_webhooks(call, &read(body)?)),
             DescribeTrigger::NUMBER => self.describe_trigger(call, read(body)?),
             DescribeWebhook::NUMBER => self.describe_webhook(call, read(body)?),
+            ListSchedules::NUMBER => Ok(self.list_schedules(call, read(body)?)),
+            DescribeSchedule::NUMBER => self.describe_schedule(call, read(body)?),
+            PutSchedule::NUMBER => self.put_schedule(call, read(body)?),
             PutTrigger::NUMBER => self.put_trigger(call, read(body)?),
             PutWebhook::NUMBER => self.put_webhook(call, read(body)?),
             Delete::NUMBER => self.delete(call, read(body)?),
@@ -154,11 +162,11 @@ impl Coordinator for Events {
         let Some(Key::Definition(id)) = Key::decode(key) else { return Vec::new() };
         let copy =
             |name: &str, source: &str| CopyOf { namespace: id.namespace, name: name.into(), source: source.into() };
-        let [queue, dead_queue] = id.queues();
+        let [queue, dead_queue] = &id.queues()[..] else { return Vec::new() };
         match self.store.entries.get(&id).map(|entry| &entry.definition.body) {
-            Some(Body::Trigger(trigger, _)) => vec![copy(&queue, &trigger.topic), copy(&dead_queue, &trigger.topic)],
-            Some(Body::Webhook(..)) => vec![copy(&dead_queue, &queue)],
-            None => Vec::new(),
+            Some(Body::Trigger(trigger, _)) => vec![copy(queue, &trigger.topic), copy(dead_queue, &trigger.topic)],
+            Some(Body::Webhook(..)) => vec![copy(dead_queue, queue)],
+            _ => Vec::new(),
         }
     }
 
@@ -181,10 +189,11 @@ impl Coordinator for Events {
         self.dispatch(&call, input).unwrap_or_else(|error| call.refuse(&error))
     }
 
-    fn handle_inline_results(&mut self, _now: Now, results: Vec<InlineResult>) -> Decision {
+    fn handle_inline_results(&mut self, now: Now, results: Vec<InlineResult>) -> Decision {
         match self.acting.take() {
             Some(Acting::Saving(saving)) => self.continue_saving(saving, results),
             Some(Acting::Round(round)) => self.end_round(round, results),
+            Some(Acting::Firing(firings)) => self.end_firings(now, firings, results),
             None => Decision::default(),
         }
     }
@@ -193,6 +202,7 @@ impl Coordinator for Events {
         (self.maintenance.is_due() || self.followers.is_due())
             .then_some(0)
             .or(self.withheld.as_ref().map(|(due_us, _)| *due_us))
+            .or(self.timers.first_us())
     }
 
     fn handle_timeout(&mut self, now: Now) -> Decision {
@@ -202,7 +212,11 @@ impl Coordinator for Events {
             return decision;
         }
         // The followers learn the outcome of the maintenance, and never the state before.
-        self.tend(now).unwrap_or_else(|| self.followers.answer(&self.store))
+        match self.tend(now) {
+            Some(decision) => decision,
+            None if self.followers.is_due() => self.followers.answer(&self.store),
+            None => self.begin_firings(now),
+        }
     }
 
     fn handle_gone(&mut self, _now: Now, connection: ConnectionId) -> Decision {
@@ -224,6 +238,8 @@ impl Coordinator for Events {
         match change {
             ShardChange::Access(access) => self.take_access(access),
             ShardChange::Catalog(catalog) => self.take_catalog(catalog),
+            ShardChange::ExpiryHold(hold) => self.timers.is_clock_doubted = hold.is_some(),
+            ShardChange::LogCapacity(capacity) => self.timers.log_capacity = capacity,
             _ => {}
         }
     }
@@ -236,7 +252,7 @@ impl StateStore for Events {
 
     fn mirroring(&self, key: &[u8]) -> Mirroring {
         match Key::decode(key) {
-            Some(Key::Definition(_)) => Mirroring::AFTER_KIND,
+            Some(Key::Definition(_) | Key::Progress(_)) => Mirroring::AFTER_KIND,
             Some(Key::Cursors(topic, _)) => Mirroring::Topic(topic),
             None => Mirroring::Stays,
         }
@@ -256,7 +272,21 @@ impl StateStore for Events {
 
     fn definition_name(&self, key: &[u8]) -> Option<String> {
         let Key::Definition(id) = Key::decode(key)? else { return None };
-        Some(format!("{} {}", format!("{:?}", id.kind).to_lowercase(), id.name))
+        Some(id.to_string())
+    }
+
+    /// A schedule returns without its progress. It must skip the firings that the former home has published.
+    fn orphaned(&self, key: &[u8], value: Bytes) -> (u8, Bytes) {
+        let rank = key.first().copied().unwrap_or_default();
+        let Some(Key::Definition(id)) = Key::decode(key) else { return (rank, value) };
+        let Some((entry, progress)) = self.store.entries.get(&id).zip(self.store.progress.get(&id)) else {
+            return (rank, value);
+        };
+        let mut definition = entry.definition.clone();
+        if let Body::Schedule(_, start) = &mut definition.body {
+            start.resumed_ms = start.resumed_ms.max(progress.from_ms);
+        }
+        (rank, definition.pair(&id).value.unwrap_or(value))
     }
 
     fn restored(
@@ -294,11 +324,14 @@ impl StateStore for Events {
             Some(Key::Cursors(topic, _)) => {
                 Some(topic).filter(|topic| !store.buses.contains_key(topic) || self.maintenance.deleted.contains(topic))
             }
-            None => None,
+            Some(Key::Progress(_)) | None => None,
         };
         self.maintenance.topics.extend(known);
         let key =
             store.apply(pair, |id, definition| self.maintenance.authorized_owner(access, catalog, id, definition));
+        if let Some(Key::Definition(id) | Key::Progress(id)) = &key {
+            self.timers.wake(id);
+        }
         if let Some(Key::Definition(id)) = key {
             self.maintenance.topics.extend(store.entries.get(&id).and_then(|entry| entry.definition.topic()));
             self.followers.tell(&id);

@@ -24,11 +24,13 @@ pub(super) fn not_found(id: &Id) -> EventsError {
 
 fn may_see(ctx: &Ctx, id: &Id, entry: Option<&Entry>) -> bool {
     let owner = entry.and_then(|entry| entry.definition.owner.user.as_deref());
-    let reads = |name: &String| ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Read);
-    (owner.is_some() && owner == ctx.user().map(|user| &**user)) || id.queues().iter().any(reads)
+    let may = |name: &String, action| ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, action);
+    // Nobody needs the right to read a queue that never exists, so the right to configure its name is enough.
+    let sees = |name: &String| may(name, Action::Read) || (!id.kind.has_queues() && may(name, Action::Create));
+    (owner.is_some() && owner == ctx.user().map(|user| &**user)) || id.guarded_names().iter().any(sees)
 }
 
-fn status(entry: &Entry) -> DefinitionStatus {
+pub(super) fn status(entry: &Entry) -> DefinitionStatus {
     let definition = &entry.definition;
     DefinitionStatus {
         owner: definition.owner.clone(),
@@ -55,22 +57,22 @@ fn webhook_status(call: &Call, entry: &Entry, attempts_max: usize) -> Option<Web
 
 impl Events {
     pub(super) fn list_triggers(&self, call: &Call, request: &ListTriggers) -> Decision {
-        let page = self.page(call, Kind::Trigger, request.after.as_deref(), |entry| self.trigger_status(entry));
+        let page = self.page(call, Kind::Trigger, request.after.as_deref(), |_, entry| self.trigger_status(entry));
         call.answer::<ListTriggers>(page, Decision::default())
     }
 
     pub(super) fn list_webhooks(&self, call: &Call, request: &ListWebhooks) -> Decision {
-        let page = self.page(call, Kind::Webhook, request.after.as_deref(), |entry| webhook_status(call, entry, 1));
+        let page = self.page(call, Kind::Webhook, request.after.as_deref(), |_, entry| webhook_status(call, entry, 1));
         call.answer::<ListWebhooks>(page, Decision::default())
     }
 
     pub(super) fn describe_trigger(&self, call: &Call, DescribeTrigger(name): DescribeTrigger) -> Decided {
-        let status = self.describe(call, Kind::Trigger, name, |entry| self.trigger_status(entry))?;
+        let status = self.describe(call, Kind::Trigger, name, |_, entry| self.trigger_status(entry))?;
         Ok(call.answer::<DescribeTrigger>(status, Decision::default()))
     }
 
     pub(super) fn describe_webhook(&self, call: &Call, DescribeWebhook(name): DescribeWebhook) -> Decided {
-        let status = self.describe(call, Kind::Webhook, name, |entry| webhook_status(call, entry, ATTEMPTS_MAX))?;
+        let status = self.describe(call, Kind::Webhook, name, |_, entry| webhook_status(call, entry, ATTEMPTS_MAX))?;
         Ok(call.answer::<DescribeWebhook>(status, Decision::default()))
     }
 
@@ -94,12 +96,12 @@ impl Events {
         call.answer::<Report>((), Decision::default())
     }
 
-    fn describe<T>(
+    pub(super) fn describe<T>(
         &self,
         call: &Call,
         kind: Kind,
         name: String,
-        status: impl FnOnce(&Entry) -> Option<T>,
+        status: impl FnOnce(&Id, &Entry) -> Option<T>,
     ) -> Result<T, EventsError> {
         let id = Id { namespace: call.ctx.namespace, kind, name };
         let entry = self.store.entries.get(&id);
@@ -110,15 +112,15 @@ impl Events {
         {
             return Err(EventsError::Denied(format!("seeing the {id} needs the right to read queue {name}")));
         }
-        entry.and_then(status).ok_or_else(|| not_found(&id))
+        entry.and_then(|entry| status(&id, entry)).ok_or_else(|| not_found(&id))
     }
 
-    fn page<T: BorshSerialize>(
+    pub(super) fn page<T: BorshSerialize>(
         &self,
         call: &Call,
         kind: Kind,
         after: Option<&str>,
-        status: impl Fn(&Entry) -> Option<T>,
+        status: impl Fn(&Id, &Entry) -> Option<T>,
     ) -> Page<T> {
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -129,7 +131,7 @@ impl Events {
             if bytes >= PAGE_BYTES {
                 return Page { rows, has_more: true };
             }
-            let row = status(entry);
+            let row = status(id, entry);
             bytes += borsh::object_length(&row).unwrap_or(PAGE_BYTES);
             rows.extend(row);
         }

@@ -16,9 +16,11 @@ use super::{Acting, Call, Events, cut};
 use crate::definitions::{Destination, Kind, ORIGIN, Trigger};
 use crate::requests::Position;
 use crate::round::{Advance, Outcome, RoutedBatch, Step, TriggerRound};
+use bytes::Bytes;
 use kernel::api::coordinator::{Decision, InlineCommand, InlineResult, PaidBy};
 use kernel::api::queue::{Atomic, Attributes, QueueError, Route, Settle, SettleAction};
 use kernel::{Command, Ctx, Reply};
+use model::batch::Batch;
 use model::planted::{Bug, planted};
 use model::{RequestId, TopicId};
 use std::collections::BTreeMap;
@@ -47,9 +49,15 @@ struct OpenStep {
 /// to the queue `webhook.NAME`, where the trigger's work ends and `service-events/src/sender/hook.rs` takes over.
 fn route_of(trigger: &Trigger, routed: RoutedBatch) -> Option<Route> {
     let RoutedBatch { target, key, partition, batch } = routed;
-    let to_queue = |name: String, batch| Route::plain("".into(), vec![name.into()], batch, ORIGIN);
     let Some(target) = target else { return Some(to_queue(Kind::Trigger.dead_queue(&trigger.name), batch)) };
-    let to = &trigger.targets.get(usize::from(target))?.to;
+    route_to(&trigger.targets.get(usize::from(target))?.to, key, partition, batch)
+}
+
+fn to_queue(name: String, batch: Batch) -> Route {
+    Route::plain("".into(), vec![name.into()], batch, ORIGIN)
+}
+
+pub(super) fn route_to(to: &Destination, key: Bytes, partition: Option<u32>, batch: Batch) -> Option<Route> {
     Some(match to {
         Destination::Queue(_) | Destination::GroupedQueue { .. } | Destination::Webhook(_) => {
             to_queue(to.queue()?, batch)

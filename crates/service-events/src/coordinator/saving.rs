@@ -30,13 +30,14 @@ pub(super) struct Saving {
 }
 
 /// The queues of a definition. The queue of dead letters comes first, because the other queue refers to that name.
-pub(super) fn queues_of(id: &Id, body: &Body) -> [(Arc<str>, Arc<QueueSettings>); 2] {
+pub(super) fn queues_of(id: &Id, body: &Body) -> Vec<(Arc<str>, Arc<QueueSettings>)> {
     let settings = match body {
         Body::Trigger(..) => Trigger::queue_settings(),
         Body::Webhook(webhook, _) => webhook.queue_settings(),
+        Body::Schedule(..) => return Vec::new(),
     };
-    let [queue, dead_queue] = id.queues();
-    [(dead_queue.into(), dead_queue_settings().into()), (queue.into(), settings.into())]
+    let dead_queue = (id.kind.dead_queue(&id.name).into(), dead_queue_settings().into());
+    vec![dead_queue, (id.kind.queue(&id.name).into(), settings.into())]
 }
 
 pub(super) fn declare(name: Arc<str>, settings: Option<Arc<QueueSettings>>) -> Command {
@@ -69,11 +70,15 @@ impl Saving {
     /// The targets that the catalog does not show.
     fn hidden_targets(&self) -> impl Iterator<Item = &Destination> {
         let targets = self.definition.trigger().into_iter().flat_map(|(trigger, _)| &trigger.targets);
-        targets.map(|target| &target.to).filter(|to| !matches!(to, Destination::Topic(_) | Destination::Webhook(_)))
+        let scheduled = self.definition.schedule().map(|(schedule, _)| &schedule.target);
+        targets
+            .map(|target| &target.to)
+            .chain(scheduled)
+            .filter(|to| !matches!(to, Destination::Topic(_) | Destination::Webhook(_)))
     }
 
     fn lookups(&self) -> Vec<Command> {
-        let own = queues_of(&self.id, &self.definition.body).map(|(name, _)| declare(name, None));
+        let own = queues_of(&self.id, &self.definition.body).into_iter().map(|(name, _)| declare(name, None));
         let targets = self.hidden_targets().map(|to| match to {
             Destination::Exchange { name, .. } => {
                 let id = TopicId::NONE;
@@ -83,7 +88,7 @@ impl Saving {
             }
             _ => declare(to.name().into(), None),
         });
-        own.into_iter().chain(targets).collect()
+        own.chain(targets).collect()
     }
 
     /// The commands that bring the queues into shape.
@@ -123,7 +128,8 @@ impl Events {
         let new_run = definition.trigger().filter(|(_, run)| !self.store.buses.contains_key(&TopicId(run.topic)));
         self.check_capacity(&id, &definition, new_run.map_or(0, |(_, run)| run.starts.len()))?;
         let saving = Box::new(Saving { call: call.clone(), id, definition, is_created, is_declaring: false });
-        Ok(self.run_inline(saving.lookups(), saving))
+        let lookups = saving.lookups();
+        Ok(if lookups.is_empty() { self.end_saving(*saving) } else { self.run_inline(lookups, saving) })
     }
 
     pub(super) fn continue_saving(&mut self, mut saving: Box<Saving>, results: Vec<InlineResult>) -> Decision {
@@ -163,7 +169,7 @@ impl Events {
         let first_cursors = definition.topic().filter(|topic| !has_cursors(topic));
         let mut decision = self.charged_to_owner(&call, &id, definition);
         decision.pairs.extend(first_cursors.map(|topic| cursors_pair(topic, 0, &BTreeMap::new())));
-        // Both kinds of request have the same answer.
+        // The requests of all kinds have the same answer.
         call.answer::<PutTrigger>(Saved { is_created }, decision)
     }
 }

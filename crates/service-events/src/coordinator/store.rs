@@ -8,6 +8,8 @@
 //!   0 trigger  namespace u64 | name           JSON of `Definition`
 //!   1 webhook  namespace u64 | name           JSON of `Definition`
 //!   2 cursors  topic id | partition u32       count | each, by run { run - last | offset - last | target } (varints)
+//!   3 schedule namespace u64 | name           JSON of `Definition`
+//!   4 progress namespace u64 | name           JSON of that schedule's `Progress`
 //! ```
 //! One pair holds the cursors of all triggers in a partition, so a round of 100 triggers writes about 300 bytes.
 //! A trigger without an entry there stands at its own start, so a creation or a replay writes only the trigger's pair.
@@ -16,8 +18,9 @@
 //! - Notes may arrive in any order.
 //! - The cursors of partition 0 exist as long as the topic and one of its triggers exist.
 
-use crate::definitions::{Kind, Owner, Pause, Secrets, Trigger, Webhook};
+use crate::definitions::{Destination, Kind, Owner, Pause, Secrets, Trigger, Webhook};
 use crate::requests::{ATTEMPTS_MAX, Attempt, Position, TriggerStats, WORDS_BYTES_MAX, WebhookCounts};
+use crate::schedule::{Progress, Schedule};
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::api::coordinator::KvPair;
@@ -46,6 +49,7 @@ pub(super) struct Id {
 pub(super) enum Key {
     Definition(Id),
     Cursors(TopicId, u32),
+    Progress(Id),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -64,6 +68,16 @@ pub(super) struct Definition {
 pub(super) enum Body {
     Trigger(Trigger, Run),
     Webhook(Webhook, Secrets),
+    Schedule(Schedule, Start),
+}
+
+/// The wall-clock times from which a schedule fires.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Start {
+    /// The time at which the schedule got its present expression and time zone.
+    pub at_ms: u64,
+    /// The end of the latest pause by a user. The schedule skips the firings before this time.
+    pub resumed_ms: u64,
 }
 
 /// A trigger's way through its topic, since the creation or the latest replay.
@@ -88,6 +102,10 @@ pub(super) struct Entry {
     pub failure_streak: u32,
     /// The latest attempt comes first.
     pub attempts: VecDeque<Attempt>,
+    /// The reason why a schedule's due firing waits.
+    pub delay: Option<String>,
+    /// The attempts that this firing has had.
+    pub delay_count: u32,
 }
 
 /// A topic with triggers.
@@ -104,6 +122,8 @@ pub(super) struct Store {
     pub entries: BTreeMap<Id, Entry>,
     pub by_revision: BTreeMap<(NamespaceId, u64), Id>,
     pub buses: BTreeMap<TopicId, Bus>,
+    /// A schedule has no entry before its first firing.
+    pub progress: BTreeMap<Id, Progress>,
     pub held_bytes: u64,
     /// Also counts the deleted definitions, as far as this process has seen them.
     pub revision_max: u64,
@@ -111,11 +131,30 @@ pub(super) struct Store {
 
 impl Id {
     pub fn key(&self) -> Bytes {
-        [&[self.kind as u8][..], &self.namespace.0.to_be_bytes(), self.name.as_bytes()].concat().into()
+        self.key_with(match self.kind {
+            Kind::Trigger => 0,
+            Kind::Webhook => 1,
+            Kind::Schedule => 3,
+        })
     }
 
-    pub fn queues(&self) -> [String; 2] {
-        [self.kind.queue(&self.name), self.kind.dead_queue(&self.name)]
+    pub fn progress_key(&self) -> Bytes {
+        self.key_with(4)
+    }
+
+    fn key_with(&self, kind: u8) -> Bytes {
+        [&[kind][..], &self.namespace.0.to_be_bytes(), self.name.as_bytes()].concat().into()
+    }
+
+    /// The queues that belong to the definition.
+    pub fn queues(&self) -> Vec<String> {
+        if self.kind.has_queues() { self.guarded_names() } else { Vec::new() }
+    }
+
+    /// The names of the queues whose rights guard the definition, whether these queues exist or not.
+    pub fn guarded_names(&self) -> Vec<String> {
+        let dead_queue = self.kind.has_queues().then(|| self.kind.dead_queue(&self.name));
+        [self.kind.queue(&self.name)].into_iter().chain(dead_queue).collect()
     }
 }
 
@@ -134,12 +173,14 @@ impl Key {
                 let (topic, partition) = rest.split_first_chunk()?;
                 return Some(Key::Cursors(TopicId(*topic), u32::from_be_bytes(partition.try_into().ok()?)));
             }
+            (3 | 4, rest) => (Kind::Schedule, rest),
             _ => return None,
         };
         let (namespace, name) = rest.split_first_chunk()?;
         let namespace = NamespaceId(u64::from_be_bytes(*namespace));
         let name = str::from_utf8(name).ok()?.to_owned();
-        Some(Key::Definition(Id { namespace, kind, name }))
+        let id = Id { namespace, kind, name };
+        Some(if key[0] == 4 { Key::Progress(id) } else { Key::Definition(id) })
     }
 }
 
@@ -177,6 +218,7 @@ pub(super) fn knows(key: &[u8], value: Option<&[u8]>) -> bool {
     match Key::decode(key) {
         Some(Key::Definition(_)) => value.is_none_or(|value| serde_json::from_slice::<Definition>(value).is_ok()),
         Some(Key::Cursors(..)) => value.is_none_or(|value| read_cursors(value).is_some()),
+        Some(Key::Progress(_)) => value.is_none_or(|value| serde_json::from_slice::<Progress>(value).is_ok()),
         None => false,
     }
 }
@@ -199,14 +241,29 @@ impl Definition {
     pub fn trigger(&self) -> Option<(&Trigger, &Run)> {
         match &self.body {
             Body::Trigger(trigger, run) => Some((trigger, run)),
-            Body::Webhook(..) => None,
+            _ => None,
         }
     }
 
     pub fn webhook(&self) -> Option<(&Webhook, &Secrets)> {
         match &self.body {
             Body::Webhook(webhook, secrets) => Some((webhook, secrets)),
-            Body::Trigger(..) => None,
+            _ => None,
+        }
+    }
+
+    pub fn schedule(&self) -> Option<(&Schedule, Start)> {
+        match &self.body {
+            Body::Schedule(schedule, start) => Some((schedule, *start)),
+            _ => None,
+        }
+    }
+
+    /// The topic without which a definition of a kind without dead letters must stop.
+    pub fn target_topic(&self) -> Option<&str> {
+        match &self.body {
+            Body::Schedule(Schedule { target: Destination::Topic(name), .. }, _) => Some(name),
+            _ => None,
         }
     }
 
@@ -214,6 +271,7 @@ impl Definition {
         match &self.body {
             Body::Trigger(trigger, _) => trigger.missing_right(ctx),
             Body::Webhook(webhook, _) => webhook.missing_right(ctx),
+            Body::Schedule(schedule, _) => schedule.target.missing_right(ctx),
         }
     }
 
@@ -253,6 +311,10 @@ impl Store {
                     None => drop(bus.cursors.remove(partition)),
                 });
             }
+            Key::Progress(id) => match pair.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()) {
+                Some(progress) => drop(self.progress.insert(id.clone(), progress)),
+                None => drop(self.progress.remove(id)),
+            },
             Key::Definition(id) => {
                 let before = self.remove(id);
                 if let Some(definition) = pair.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()) {
@@ -288,6 +350,8 @@ impl Store {
                 webhook_counts: Default::default(),
                 failure_streak: Default::default(),
                 attempts: Default::default(),
+                delay: None,
+                delay_count: 0,
             },
         };
         self.entries.insert(id.clone(), entry);
@@ -305,6 +369,12 @@ impl Store {
     pub fn starting_at(&self, namespace: NamespaceId, kind: Kind, name: &str) -> impl Iterator<Item = (&Id, &Entry)> {
         let later = self.entries.range(Id { namespace, kind, name: name.to_owned() }..);
         later.take_while(move |(id, _)| (id.namespace, id.kind) == (namespace, kind))
+    }
+
+    /// No firing precedes the schedule's start.
+    pub fn progress_of(&self, id: &Id, start: Start) -> Progress {
+        let stored = self.progress.get(id).copied().unwrap_or_default();
+        Progress { from_ms: stored.from_ms.max(start.at_ms), ..stored }
     }
 
     pub fn cursor(&self, run: &Run, partition: u32) -> Position {

@@ -26,7 +26,7 @@ mod copies;
 mod lane;
 mod packing;
 mod partition;
-mod pending;
+pub(crate) mod pending;
 mod redrive;
 mod scan;
 mod scheduler;

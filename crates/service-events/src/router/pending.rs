@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// A shard also answers `Busy` while it validates the copies against a target's schema, which usually takes about as
 /// long as the first delay.
-const BACKOFF_US: Backoff = Backoff { initial: 2_000, max: 1_000_000 };
+pub(crate) const BACKOFF_US: Backoff = Backoff { initial: 2_000, max: 1_000_000 };
 
 pub(super) struct Pending {
     pub rule: Arc<Rule>,
@@ -154,7 +154,7 @@ impl Pending {
 }
 
 /// Completes a sentence that begins with the destination, such as "the queue orders".
-fn error(why: &RouteFailure) -> String {
+pub(crate) fn error(why: &RouteFailure) -> String {
     match why {
         RouteFailure::Full { .. } => "is full".to_owned(),
         RouteFailure::NoKey => "is compacted, and the event has no key".to_owned(),

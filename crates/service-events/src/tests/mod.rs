@@ -4,4 +4,5 @@
 mod dead_letters;
 mod definitions;
 mod delivery;
+mod schedules;
 mod world;

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog trigger` and `polylog webhook`. This file holds the verbs that both share.
+//! `polylog trigger`, `webhook` and `schedule`. This file holds the verbs that they share.
 //!
 //! JSON: each command prints the answer of `/v1`. A change without an answer prints `{"done": [name]}`.
 
+mod schedule;
 mod trigger;
 mod webhook;
 
+pub use schedule::ScheduleCommand;
 pub use trigger::TriggerCommand;
 pub use webhook::WebhookCommand;
 
@@ -116,7 +118,8 @@ impl SetOwner {
             let former = plain(found["owner"].as_str().unwrap_or("the operator"));
             let rights = self.owner.as_ref().map_or("your rights".to_owned(), |user| format!("the rights of {user}"));
             let waiting = counted(found["backlog"].as_u64().unwrap_or(0), "waiting event");
-            confirm(&format!("Let the {kind} of {former} send {waiting} and all later ones with {rights}?"))?;
+            let events = if kind.has_queues() { format!("{waiting} and all later ones") } else { "its events".into() };
+            confirm(&format!("Let the {kind} of {former} send {events} with {rights}?"))?;
         }
         self.it.call(kind, "POST", "/owner", Some(json!({ "user": self.owner })))?;
         self.it.say("changed the owner")
@@ -125,7 +128,10 @@ impl SetOwner {
 
 impl Delete {
     fn run(&self, kind: Kind) -> Result<(), CommandError> {
-        if !self.yes {
+        if !self.yes && !kind.has_queues() {
+            self.it.call(kind, "GET", "", None)?;
+            confirm(&format!("Delete the {kind} {}?", plain(&self.it.name)))?;
+        } else if !self.yes {
             self.it.call(kind, "GET", "", None)?;
             let path = |name: &String| self.it.place.path(&kind.to_string(), name, "");
             self.it.place.api.confirm_each(&format!("Delete the {kind}"), std::slice::from_ref(&self.it.name), path)?;

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The sections of triggers and webhooks. A new definition belongs to its owner from its first moment.
+//! The sections of triggers, webhooks and schedules. A new definition belongs to its owner from its first moment.
 
 use super::{Effect, Found, Object, Role, Section, Shape, parse, picked};
-use crate::admin::events::home_shard::{walk_triggers, walk_webhooks};
+use crate::admin::events::home_shard::{walk_schedules, walk_triggers, walk_webhooks};
+use crate::admin::events::schedules::{NewSchedule, Schedule};
 use crate::admin::events::shapes::{NewPause, NewTrigger, NewWebhook, TriggerTarget};
 use crate::admin::events::{Kind, rows};
 use crate::admin::loss::Loss;
 use crate::admin::{Admin, AdminError, Result};
 use serde_json::{Value, json};
 use service_events::definitions::{Cause, Owner, Pause, Webhook};
-use service_events::requests::{TriggerStatus, WebhookStatus};
+use service_events::requests::{ScheduleStatus, TriggerStatus, WebhookStatus};
+use service_events::schedule::Schedule as StoredSchedule;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for an owner who was deleted. A later user of the former name must inherit nothing at another broker either.
@@ -67,6 +69,28 @@ pub static WEBHOOKS: Section = Section {
     delete: pending!(|it| it.admin.delete_definition(&it.namespace, Kind::Webhook, it.name()).await),
 };
 
+pub static SCHEDULES: Section = Section {
+    shape: Shape {
+        extra: &["name", "owner", "paused"],
+        defaults: || {
+            json!({
+                "paused": false, "time_zone": StoredSchedule::TIME_ZONE_DEFAULT,
+                "payload": StoredSchedule::PAYLOAD_DEFAULT, "age_ms_max": StoredSchedule::AGE_MS_DEFAULT,
+            })
+        },
+        ..Shape::NAMED
+    },
+    check: Section::parses::<NewSchedule>,
+    list: pending!(|admin, namespace| schedules(admin, namespace).await),
+    compare: Section::safe,
+    put: pending!(|it| {
+        it.creator()?.save_schedule(&it.namespace, it.name(), it.request()?).await?;
+        pause_new(it, Kind::Schedule).await.map(|()| None)
+    }),
+    loss: Section::no_loss,
+    delete: pending!(|it| it.admin.delete_definition(&it.namespace, Kind::Schedule, it.name()).await),
+};
+
 impl Admin {
     /// The names of the queues that belong to the triggers and webhooks which the caller may see.
     pub async fn event_queues(&self, namespace: &str) -> Result<BTreeSet<String>> {
@@ -115,6 +139,28 @@ async fn webhooks(admin: &Admin, namespace: &str) -> Result<Vec<Found>> {
     };
     walk_webhooks(&admin.enter(namespace)?, add).await?;
     Ok(all)
+}
+
+async fn schedules(admin: &Admin, namespace: &str) -> Result<Vec<Found>> {
+    let now_ms = admin.host.now().wall_ms;
+    let mut all = Vec::new();
+    let add = |found: ScheduleStatus| {
+        let status = found.status.clone();
+        let role = match found.schedule.check_times(now_ms) {
+            Err(_) => Role::Broken("its last time has passed"),
+            Ok(()) => role_of(status.pause.as_ref()),
+        };
+        let row =
+            picked(&Schedule::from(found), &["name", "expression", "time_zone", "target", "payload", "age_ms_max"]);
+        all.push(Found { row: with_status(row, &status.owner, status.pause.as_ref()), role });
+    };
+    walk_schedules(&admin.enter(namespace)?, add).await?;
+    Ok(all)
+}
+
+fn role_of(pause: Option<&Pause>) -> Role {
+    let lacks_topic = pause.is_some_and(|pause| pause.cause == Cause::Topic);
+    if lacks_topic { Role::Broken("its topic was deleted") } else { Role::Declared }
 }
 
 async fn put_webhook(object: &Object) -> Result<Option<&'static str>> {

@@ -248,7 +248,7 @@ impl Object {
             Kind::Rule => return Vec::new(),
             _ => {}
         }
-        let targets = row["targets"].as_array().into_iter().flatten();
+        let targets = row["targets"].as_array().into_iter().flatten().chain([&row["target"]]);
         let targets = targets.flat_map(|target| ["topic", "queue", "exchange", "webhook"].map(|field| &target[field]));
         let ends = ["source", "destination", "topic", "reply_topic"].map(|field| &row[field]);
         let names = targets.chain(ends).chain(row["inputs"].as_array().into_iter().flatten());

@@ -5,8 +5,10 @@
 
 use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope};
 use kernel::auth::{Action, Resource};
+use model::format::Format;
 use service_events::definitions::{Kind, check_name};
 use service_events::requests::{EventsError, ListTriggers, ListWebhooks, Request, TriggerStatus, WebhookStatus};
+use service_events::requests::{ListSchedules, Page, ScheduleStatus};
 use std::fmt::Display;
 
 impl Admin {
@@ -44,22 +46,35 @@ pub(super) async fn ask<R: Request + Send>(scope: &Scope, request: R) -> Result<
 }
 
 /// Visits the triggers that the scope may see. Memory holds one chunk at a time.
-pub async fn walk_triggers(scope: &Scope, mut visit: impl FnMut(TriggerStatus)) -> Result<()> {
-    let mut next = Some(None);
-    while let Some(after) = next {
-        let page = ask(scope, ListTriggers { after }).await?;
-        next = page.rows.last().filter(|_| page.has_more).map(|last| Some(last.trigger.name.clone()));
-        page.rows.into_iter().for_each(&mut visit);
-    }
-    Ok(())
+pub async fn walk_triggers(scope: &Scope, visit: impl FnMut(TriggerStatus)) -> Result<()> {
+    walk(scope, |after| ListTriggers { after }, |it| &it.trigger.name, visit).await
 }
 
 /// Like [`walk_triggers`].
-pub async fn walk_webhooks(scope: &Scope, mut visit: impl FnMut(WebhookStatus)) -> Result<()> {
+pub async fn walk_webhooks(scope: &Scope, visit: impl FnMut(WebhookStatus)) -> Result<()> {
+    walk(scope, |after| ListWebhooks { after }, |it| &it.webhook.name, visit).await
+}
+
+/// Like [`walk_triggers`].
+pub async fn walk_schedules(scope: &Scope, visit: impl FnMut(ScheduleStatus)) -> Result<()> {
+    if has_format_5(scope) { walk(scope, ListSchedules, |it| &it.schedule.name, visit).await } else { Ok(()) }
+}
+
+/// Before format 5, the home shard may run on a node that does not know the newer kinds, and none of them exists.
+fn has_format_5(scope: &Scope) -> bool {
+    scope.catalog().format().allows(Format::V5)
+}
+
+async fn walk<T: Send, R: Request<Answer = Page<T>> + Send>(
+    scope: &Scope,
+    request: fn(Option<String>) -> R,
+    name: fn(&T) -> &String,
+    mut visit: impl FnMut(T),
+) -> Result<()> {
     let mut next = Some(None);
     while let Some(after) = next {
-        let page = ask(scope, ListWebhooks { after }).await?;
-        next = page.rows.last().filter(|_| page.has_more).map(|last| Some(last.webhook.name.clone()));
+        let page = ask(scope, request(after)).await?;
+        next = page.rows.last().filter(|_| page.has_more).map(|last| Some(name(last).clone()));
         page.rows.into_iter().for_each(&mut visit);
     }
     Ok(())

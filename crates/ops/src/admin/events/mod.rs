@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Triggers and webhooks. This file holds the operations that both kinds share.
+//! Triggers, webhooks and schedules. This file holds the operations that all kinds share.
 //!
 //! | file | owns |
 //! |---|---|
 //! | `shapes.rs`, `targets.rs` | the requests and answers, and the short text of a target |
 //! | `triggers.rs`, `trials.rs` | the operations on triggers, and the test of a definition |
 //! | `webhooks.rs` | the operations on webhooks, their secrets and their addresses |
+//! | `schedules.rs` | the operations on schedules, with their shapes |
 //! | `rows.rs` | backlogs and states, for callers, metrics and alerts |
 //! | `home_shard.rs` | the way to the coordinator of `service-events` |
 //!
@@ -15,6 +16,7 @@
 
 pub(super) mod home_shard;
 pub(super) mod rows;
+pub mod schedules;
 pub mod shapes;
 mod targets;
 mod trials;
@@ -32,7 +34,7 @@ use service_events::requests::{Delete, DescribeTrigger, DescribeWebhook, Resume,
 use shapes::{NewOwner, NewPause};
 
 impl Admin {
-    /// Deletes a trigger or a webhook, with its waiting events and its dead letters.
+    /// Deletes a definition, with its waiting events and its dead letters.
     pub async fn delete_definition(&self, namespace: &str, kind: Kind, name: &str) -> Result<()> {
         let scope = self.enter_changing_events(namespace)?;
         ask(&scope, Delete(kind, name.to_owned())).await?;
@@ -83,6 +85,7 @@ impl Admin {
         match kind {
             Kind::Trigger => ask(&scope, DescribeTrigger(name.to_owned())).await.map(drop)?,
             Kind::Webhook => ask(&scope, DescribeWebhook(name.to_owned())).await.map(drop)?,
+            Kind::Schedule => return Err(AdminError::invalid(format!("the {kind} has no dead letters"))),
         }
         self.start_redrive(namespace, NewJob { queue: Some(kind.dead_queue(name)), ..job }).await
     }

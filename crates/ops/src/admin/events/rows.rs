@@ -3,7 +3,8 @@
 //!
 //! Owns: the meaning of a backlog and of each state, and the hidden parts of a URL. Must not know: who may see a row.
 
-use super::home_shard::{walk_triggers, walk_webhooks};
+use super::home_shard::{walk_schedules, walk_triggers, walk_webhooks};
+use super::schedules::Schedule;
 use super::shapes::{AttemptOutcome, DeliveryState, Trigger, Webhook, WebhookAttempt, WebhookMode};
 use crate::admin::error::optional;
 use crate::admin::host::Host;
@@ -24,11 +25,12 @@ use std::sync::Arc;
 
 const QUEUE_MISSING: &str = "the webhook's queue is deleted; save the webhook again to get a new queue";
 
-/// All triggers and webhooks of one namespace, without their patterns and targets.
+/// All definitions of one namespace, without the patterns and targets of triggers and the payloads of schedules.
 pub struct Census {
     pub namespace: Arc<str>,
     pub triggers: Vec<Trigger>,
     pub webhooks: Vec<Webhook>,
+    pub schedules: Vec<Schedule>,
 }
 
 impl Census {
@@ -48,7 +50,9 @@ impl Census {
         walk_webhooks(&scope, |status| found_webhooks.push(status)).await?;
         let triggers = triggers(&scope, found_triggers).await?;
         let webhooks = webhooks(&scope, found_webhooks).await?;
-        Ok(Census { namespace: scope.name, triggers, webhooks })
+        let mut schedules = Vec::new();
+        walk_schedules(&scope, |status| schedules.push(Schedule { payload: String::new(), ..status.into() })).await?;
+        Ok(Census { namespace: scope.name, triggers, webhooks, schedules })
     }
 }
 
@@ -114,7 +118,7 @@ fn count(depth: &Depth) -> u64 {
     depth.ready + depth.leased + depth.held
 }
 
-fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
+pub(super) fn state(pause: Option<Pause>) -> (DeliveryState, Option<String>) {
     let Some(Pause { cause, reason }) = pause else { return (DeliveryState::Running, None) };
     let state =
         if matches!(cause, Cause::User | Cause::Mirror) { DeliveryState::Paused } else { DeliveryState::Stopped };

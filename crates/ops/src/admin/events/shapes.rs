@@ -8,18 +8,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The state of a trigger or a webhook.
+/// The state of a definition, such as a trigger or a webhook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeliveryState {
     /// The broker has paused the definition, for the cause in `reason`.
     Stopped,
-    /// A webhook's latest request has failed, and events wait.
+    /// A webhook's latest request has failed, and events wait. Or a schedule's firing waits, for the cause in `reason`.
     Failing,
     /// A user has paused the definition.
     Paused,
     /// Events flow.
     Running,
+    /// A schedule has no further firing.
+    Finished,
 }
 
 /// Creates or changes a trigger. An absent field keeps its value. The caller becomes the owner.
@@ -409,6 +411,7 @@ impl DeliveryState {
             DeliveryState::Failing => "failing",
             DeliveryState::Paused => "paused",
             DeliveryState::Running => "running",
+            DeliveryState::Finished => "finished",
         }
     }
 }

@@ -20,6 +20,7 @@ const LISTS: &[&str] = &[
     "routing",
     "triggers",
     "webhooks",
+    "schedules",
     "schemas",
     "groups",
     "transactions",
@@ -394,6 +395,12 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         set-trigger-owner?name=g | user=guest | triggers | Running
         delete-trigger?name=g | confirm=g | triggers | No triggers yet
         delete-webhook?name=w | confirm=w | webhooks | No webhooks yet
+        create-schedule | name=s&expression=0+0+29+2+*&zone=Asia/Tokyo&target=topic:t | schedule?name=s | Asia/Tokyo
+        change-schedule?name=s | expression=0+1+29+2+*&target=topic:t | schedules | 0 1 29 2 *
+        pause-schedule?name=s | reason=later | schedule?name=s | later
+        resume-schedule?name=s | - | schedules | Running
+        set-schedule-owner?name=s | user=guest | schedules | Running
+        delete-schedule?name=s | - | schedules | No schedules yet
         delete-topic?name=t | confirm=t | topics | !/topic?name=t
         create-copy | name=up&direction=out&topics=none&addresses=127.0.0.1:9&tls=false | link?name=up | >none<
         change-link?name=up | user=edge&password=p | link?name=up | >edge<

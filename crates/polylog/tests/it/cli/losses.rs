@@ -26,6 +26,7 @@ const SAFE: &str = "
     save_user save_webhook search set_key_permission set_permission set_shard_pool set_trigger_owner
     change_peers set_webhook_owner sql_heartbeat sql_login
     start_sql_query start_trace stop_trace switch_link tail test_alert_channel test_routing test_trigger
+    delete_schedule pause_schedule resume_schedule save_schedule set_schedule_owner
     test_webhook unbind unpin_shard";
 
 /// Operation | a command, or a request where no command exists | a part of the question.

@@ -113,6 +113,12 @@ fn sample(kind: Kind) -> [&'static str; 4] {
         Kind::Trigger => {
             [r#"ann PUT triggers/on {"topic":"t","targets":[{"webhook":"w"}]}"#, "GET triggers/on", OWNED, "trigger on"]
         }
+        Kind::Schedule => [
+            r#"ann PUT schedules/daily {"expression":"rate(1 day)","time_zone":"Asia/Tokyo","target":{"topic":"t"}}"#,
+            "GET schedules/daily",
+            OWNED,
+            "schedule daily",
+        ],
         Kind::Binding => [
             r#"ann POST exchanges/x/bindings {"destination":"t"}"#,
             "GET bindings?source=x",

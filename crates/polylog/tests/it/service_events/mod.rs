@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The event bus in the real binary.
 
+mod schedules;
 mod triggers;

@@ -8,9 +8,10 @@ use crate::support::process::{Node, TestDir, until};
 use serde_json::json;
 
 /// The path of each kind of object that acts with its owner's rights, and the body that creates one.
-const OWNED: [(&str, &str); 4] = [
+const OWNED: [(&str, &str); 5] = [
     ("/v1/triggers/{name}", r#"{"topic":"cards","targets":[{"queue":"out"}]}"#),
     ("/v1/webhooks/{name}", r#"{"url":"http://127.0.0.1:1/"}"#),
+    ("/v1/schedules/{name}", r#"{"expression":"0 0 29 2 *","target":{"queue":"out"}}"#),
     ("/v1/sql/objects/{name}", r#"{"kind":"sink","statement":"C","topic":"sums","inputs":["cards"],"plan":"p"}"#),
     ("/v1/topics/{name}/table", ""),
 ];
@@ -61,7 +62,7 @@ fn no_other_operation_on_an_object_changes_its_owner() {
     try_all(&OWNED);
     administer(&node, "DELETE /v1/users/eve");
     // The table of a deleted user can only be replaced by a new table, which has no target of that user's choice.
-    try_all(&OWNED[..3]);
+    try_all(&OWNED[..OWNED.len() - 1]);
 }
 
 #[test]

@@ -39,6 +39,10 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Openings 0",
     "logged note Ancestries 0",
     "checkpointed note Ancestries 0",
+    "logged note Events 3",
+    "checkpointed note Events 3",
+    "logged note Events 4",
+    "checkpointed note Events 4",
 ];
 /// Kinds that no script can catch, because they last for milliseconds.
 const FLEETING: [&str; 5] = [
@@ -103,7 +107,8 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::Deduplication => Some(&[1]),
         CoordinatorNumber::Sites => Some(&[128, 129]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
-        CoordinatorNumber::Outbox | CoordinatorNumber::Events => Some(&[0, 1, 2]),
+        CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
+        CoordinatorNumber::Events => Some(&[0, 1, 2, 3, 4]),
         CoordinatorNumber::KafkaConfigs
         | CoordinatorNumber::Recalls
         | CoordinatorNumber::CopyPositions
