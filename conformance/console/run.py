@@ -26,7 +26,7 @@ LOOKS = [
     {"theme": theme, "language": language, "width": width}
     for theme, language, width in itertools.product(("light", "dark"), ("en", "zh-CN"), (1360, 390))
 ]
-LISTS = ["topics", "queues", "routing", "triggers", "webhooks", "schedules",
+LISTS = ["topics", "queues", "routing", "triggers", "webhooks", "schedules", "inbound-webhooks",
          "schemas", "messages", "groups", "transactions", "clients", "nodes", "links", "access", "quotas", "start"]
 LISTS += ["trace", "audit"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]

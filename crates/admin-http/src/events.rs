@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The triggers, webhooks and schedules of all namespaces on `/metrics`.
+//! The triggers, webhooks, schedules and inbound webhooks of all namespaces on `/metrics`.
 //!
 //! Owns: the names of these metrics, and the bound on their series. Must not know: how an event travels.
 
 use crate::exporter::{Cache, Exporter, Scrape};
 use ops::admin::ErrorKind;
 use ops::admin::events::Census;
+use ops::admin::events::inbound::InboundWebhook;
 use ops::admin::events::schedules::Schedule;
 use ops::admin::events::shapes::{Trigger, Webhook};
 use ops::admin::host::{Host, Pending};
@@ -23,6 +24,7 @@ struct Stats {
     triggers: Vec<(Vec<Label>, Trigger)>,
     webhooks: Vec<(Vec<Label>, Webhook)>,
     schedules: Vec<(Vec<Label>, Schedule)>,
+    inbound: Vec<(Vec<Label>, InboundWebhook)>,
 }
 
 impl Exporter for EventExporter {
@@ -49,14 +51,17 @@ async fn count(host: &Arc<dyn Host>, series_max: usize) -> Option<Stats> {
 
 impl Stats {
     /// Definitions in trouble come first, so that the bound on series hides healthy definitions.
-    fn add(&mut self, Census { namespace, triggers, webhooks, schedules }: Census, series_max: usize) {
+    fn add(&mut self, Census { namespace, triggers, webhooks, schedules, inbound }: Census, series_max: usize) {
         let labels = |name: &str| vec![("vhost", namespace.to_string()), ("name", name.to_owned())];
         self.triggers.extend(triggers.into_iter().map(|it| (labels(&it.name), it)));
         self.webhooks.extend(webhooks.into_iter().map(|it| (labels(&it.name), it)));
         self.schedules.extend(schedules.into_iter().map(|it| (labels(&it.name), it)));
-        if self.schedules.len() > series_max {
+        self.inbound.extend(inbound.into_iter().map(|it| (labels(&it.name), it)));
+        if self.schedules.len().max(self.inbound.len()) > series_max {
             self.schedules.sort_by_key(|(_, it)| (it.state, it.skipped == 0));
+            self.inbound.sort_by_key(|(_, it)| it.state);
             self.schedules.truncate(series_max);
+            self.inbound.truncate(series_max);
         }
         if self.triggers.len().max(self.webhooks.len()) > series_max {
             self.triggers.sort_by_key(|(_, it)| (it.state, it.lost == 0));
@@ -86,6 +91,13 @@ impl Stats {
         page.levels("schedule_state", Count, "1 for the present state of a schedule", states)?;
         let firings = split(&self.schedules, "outcome", |it| [("fired", it.fired), ("skipped", it.skipped)]);
         page.counts("schedule_firings", Count, "Firings of a schedule, by outcome", firings)
+    }
+
+    fn write_inbound(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let states = split(&self.inbound, "state", |it| [(it.state.as_str(), 1)]);
+        page.levels("inbound_webhook_state", Count, "1 for the present state of an inbound webhook", states)?;
+        let checks = split(&self.inbound, "outcome", |it| [("verified", it.verified), ("refused", it.refused)]);
+        page.counts("inbound_webhook_signatures", Count, "Signatures of an inbound webhook, by outcome", checks)
     }
 
     fn write_webhooks(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -127,6 +139,7 @@ fn text(stats: Arc<Stats>) -> Result<String, fmt::Error> {
     render(move |page| {
         stats.write_triggers(page)?;
         stats.write_schedules(page)?;
+        stats.write_inbound(page)?;
         stats.write_webhooks(page)
     })
 }
@@ -141,15 +154,17 @@ pub mod tests {
             "name": "a", "state": "running", "topic": "t", "pattern": {}, "targets": [],
             "url": "", "headers": [], "mode": "binary", "ordered": false,
             "expression": "", "time_zone": "", "target": {}, "payload": "", "fired": 0, "skipped": 0,
+            "provider": "github", "path": "", "verified": 0, "refused": 0,
         });
         let counts = "backlog backlog_bytes replaying matched delivered failed dead lost dead_letters replies took_ms \
             failure_streak in_flight_max timeout_ms age_ms_max queue_bytes_max created_at_ms changed_at_ms";
         counts.split_whitespace().for_each(|field| both[field] = 0.into());
         let triggers = vec![serde_json::from_value(both.clone()).unwrap()];
+        let inbound = vec![serde_json::from_value(both.clone()).unwrap()];
         let schedules = vec![serde_json::from_value(both.clone()).unwrap()];
         let mut stats = Stats::default();
         let webhooks = vec![serde_json::from_value(both).unwrap()];
-        stats.add(Census { namespace: "/".into(), triggers, webhooks, schedules }, 1);
+        stats.add(Census { namespace: "/".into(), triggers, webhooks, schedules, inbound }, 1);
         text(Arc::new(stats))
     }
 }

@@ -18,6 +18,7 @@ mod flow;
 pub mod grpc;
 mod head;
 pub mod hosts;
+pub mod inbound;
 pub mod login;
 pub mod memory;
 pub mod numbers;

@@ -9,13 +9,15 @@
 //! Request { proof } -> Granted(context of one request)    | Refused
 //! EditUser(request) -> Edited
 //! Redrive(request)  -> Redriven
+//! Verify(request)   -> Verified
 //! ```
 //! Invariants:
-//! - A session has no rights before `Granted`. The node closes a session that submits a command earlier.
+//! - A session has no rights before `Granted` or `Verified`. The node closes a session that submits earlier.
 //! - A live connection may repeat `Login`, but only as the same user.
 //! - A refusal changes nothing: the connection keeps its earlier identity, and the head decides whether to close.
 //! - `Debug` output contains no secret.
 
+use crate::inbound::{InboundError, SignedRequest, Verdict};
 use crate::redrives::{RedriveError, RedriveRequest, Redrives};
 use crate::users::{EditError, EditUser};
 use bytes::Bytes;
@@ -45,6 +47,8 @@ pub enum DriverRequest {
     EditUser(EditUser),
     /// Starts, lists or cancels the redrive jobs of a queue.
     Redrive(RedriveRequest),
+    /// Checks the signature of a request to an inbound webhook. The connection's own identity stays unchanged.
+    Verify(Box<SignedRequest>),
 }
 
 /// The evidence that a client offers for its identity.
@@ -148,6 +152,8 @@ pub enum DriverReply {
     Edited(Result<(), EditError>),
     /// The only answer to [`DriverRequest::Redrive`].
     Redriven(Redrives),
+    /// The only answer to [`DriverRequest::Verify`].
+    Verified(Verdict),
 }
 
 /// The reason why the driver refused a [`DriverRequest`].
@@ -214,6 +220,7 @@ pub fn trust(driver_request: &DriverRequest, ctx: &Ctx, catalog: &Catalog) -> Dr
             return DriverReply::LoggedIn { message: Secret::default(), expires_at_ms: None };
         }
         DriverRequest::EditUser(_) => return DriverReply::Edited(Err(EditError::Unavailable)),
+        DriverRequest::Verify(_) => return DriverReply::Verified(Err(InboundError::Unverified)),
         DriverRequest::Redrive(_) => {
             return DriverReply::Redriven(Err(RedriveError::Unavailable("this driver runs no jobs".to_owned())));
         }

@@ -13,6 +13,7 @@ pub mod cloud_events;
 pub mod errors;
 mod head;
 pub mod http1;
+mod inbound;
 mod login;
 pub mod message;
 mod origins;

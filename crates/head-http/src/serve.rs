@@ -4,10 +4,13 @@
 use crate::api::{self, Answer};
 use crate::errors::{Kind, Refusal};
 use crate::login::{Credentials, CredentialsError};
-use crate::{Call, Request, Response, sqs};
+use crate::{Call, Request, Response, inbound, sqs};
 
 /// `call` has the identity of the connection.
 pub(crate) async fn serve(mut call: Call, request: Request) -> Answer {
+    if inbound::is_inbound(&request) {
+        return Answer::Whole(Box::pin(inbound::serve(&call, request)).await);
+    }
     let credentials = match Credentials::of(&call, &request) {
         Ok(credentials) => credentials,
         Err(violation) => return Answer::Whole(flawed(&call, &request, violation).named("login")),

@@ -245,6 +245,8 @@ impl Session {
                 }
                 exchange.ctx = Some(ctx.clone());
             }
+            // The connection has no login, so the node could evict it in the middle of a later request.
+            DriverReply::Verified(_) => self.is_retiring |= self.status == LoginStatus::Unauthenticated,
             _ => {}
         }
         self.tasks.handle_driver_reply(exchange.task, verdict);

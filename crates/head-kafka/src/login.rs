@@ -83,7 +83,8 @@ impl Login {
             DriverReply::Refused(Refusal::Credentials)
             | DriverReply::Challenge(_)
             | DriverReply::Edited(_)
-            | DriverReply::Redriven(_) => {
+            | DriverReply::Redriven(_)
+            | DriverReply::Verified(_) => {
                 return Err("the client must log in with SASL, or with the certificate of a user".to_owned());
             }
             DriverReply::Refused(refusal) => return Err(explain(*refusal)),

@@ -184,7 +184,8 @@ impl Client {
             (
                 DriverReply::LoggedIn { expires_at_ms: Some(_), .. }
                 | DriverReply::Edited(_)
-                | DriverReply::Redriven(_),
+                | DriverReply::Redriven(_)
+                | DriverReply::Verified(_),
                 _,
             ) => Err("Unsupported".into()),
             (DriverReply::LoggedIn { message, .. }, verb) => {

@@ -47,6 +47,7 @@ links! {
     ENCRYPTION "encryption" "",
     EVENTS "events" "",
     GROUPS "cli" "#groups",
+    INBOUND_WEBHOOKS "inbound-webhooks" "",
     LINKS "two-sites" "",
     LOG_STORES "log-stores" "",
     MESSAGES "messages" "",

@@ -57,6 +57,8 @@ pub enum Kind {
     Webhook,
     /// Needs format 5.
     Schedule,
+    /// Needs format 5.
+    InboundWebhook,
 }
 
 /// Sends the matching events of a topic to targets.
@@ -213,6 +215,7 @@ impl fmt::Display for Kind {
             Kind::Trigger => "trigger",
             Kind::Webhook => "webhook",
             Kind::Schedule => "schedule",
+            Kind::InboundWebhook => "inbound-webhook",
         })
     }
 }

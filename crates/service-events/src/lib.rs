@@ -14,6 +14,7 @@ mod encoding;
 pub mod event;
 mod fields;
 pub mod group;
+pub mod inbound;
 pub mod pattern;
 pub mod requests;
 mod round;

@@ -13,6 +13,7 @@
 //! The owner, and every reader of one of these queues, may see a definition.
 
 use crate::definitions::{Cause, EVENTS, Kind, Owner, Pause, Sealed, Secrets, Trigger, Webhook};
+use crate::inbound::{InboundWebhook, SignatureError};
 use crate::schedule::{Progress, Schedule};
 use borsh::{BorshDeserialize, BorshSerialize};
 use kernel::api::command::{Isolation, Locate, LocateBy};
@@ -72,8 +73,12 @@ requests! {
     3: DescribeWebhook => WebhookStatus,
     4: ListSchedules => Page<ScheduleStatus>,
     5: DescribeSchedule => ScheduleStatus,
+    6: ListInbound => Page<InboundStatus>,
+    7: DescribeInbound => InboundStatus,
+    8: FindInbound => FoundInbound,
     32: Follow => Vec<Update>,
     33: Report => (),
+    34: CountInbound => (),
     64: PutTrigger => Saved,
     65: PutWebhook => Saved,
     66: Delete => (),
@@ -84,6 +89,7 @@ requests! {
     71: Purge => (),
     72: SetOwner => Owner,
     73: PutSchedule => Saved,
+    74: PutInbound => Saved,
 }
 
 /// A refused request has changed nothing. Each text is a sentence without its full stop.
@@ -239,6 +245,63 @@ pub struct ScheduleStatus {
     /// The reason why a due firing is not published yet.
     pub delay: Option<String>,
 }
+
+/// Creates or changes an inbound webhook. Needs format 5, like all requests about that kind.
+///
+/// A new secret is a change like any other, which only the owner and administrators may make: whoever knows the secret
+/// publishes with the owner's rights.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct PutInbound {
+    pub webhook: InboundWebhook,
+    /// `None` keeps the secrets. The caller has checked the form.
+    pub secret: Option<Sealed>,
+    /// The replaced secret passes too for this long.
+    pub overlap_ms: u64,
+    /// False refuses an existing name.
+    pub may_change: bool,
+}
+
+/// Lists the inbound webhooks that the caller may see, after this name.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct ListInbound(pub Option<String>);
+
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct DescribeInbound(pub String);
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct InboundStatus {
+    pub webhook: InboundWebhook,
+    pub status: DefinitionStatus,
+    /// The wall-clock time until which the previous secret passes too.
+    pub previous_secret_until_ms: Option<u64>,
+    pub stats: InboundStats,
+}
+
+/// Counts since the shard opened. The times are wall-clock times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct InboundStats {
+    pub verified: u64,
+    pub verified_ms: Option<u64>,
+    pub refused: u64,
+    pub last_refusal: Option<(u64, SignatureError)>,
+}
+
+/// Gets all that the check of a signature needs. Only for the broker itself.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct FindInbound(pub String);
+
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct FoundInbound {
+    pub webhook: InboundWebhook,
+    /// The secrets that pass now.
+    pub secrets: Vec<Sealed>,
+    /// `None` while the webhook is paused or stopped.
+    pub owner: Option<Owner>,
+}
+
+/// Counts the check of one signature. Only for the broker itself.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct CountInbound(pub String, pub Result<(), SignatureError>);
 
 /// The facts that all kinds of definitions share.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -14,7 +14,7 @@ pub const ID: &str = "webhook-id";
 
 /// A signing key. This type has no `Debug`.
 #[derive(Clone)]
-pub struct Key(Hmac<Sha256>);
+pub struct Key(pub(crate) Hmac<Sha256>);
 
 impl Key {
     /// `None` unless the secret is [`SECRET_PREFIX`] and the base64 of 24 to 64 bytes.

@@ -21,6 +21,7 @@ use ops::admin::dead_letters::shapes::{DeadLetters, Job, JobKind, Jobs, LetterSo
 use ops::admin::definitions::{AppliedDefinitions, ApplyDefinitions, ExportedDefinitions};
 use ops::admin::encryption::Encryption;
 use ops::admin::events::Kind;
+use ops::admin::events::inbound::{InboundWebhook, NewInboundWebhook};
 use ops::admin::events::schedules::{NewSchedule, Schedule};
 use ops::admin::events::shapes::{
     NewOwner, NewPause, NewTrigger, NewWebhook, SavedTrigger, SavedWebhook, TestedEvents, Trigger,
@@ -417,6 +418,33 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Gives a schedule another owner, with whose rights it also publishes the firings that have waited.
     set_schedule_owner: POST "/v1/schedules/{name}/owner", Connect, [NAMESPACE] (owner: NewOwner) =
         call.admin()?.set_definition_owner(call.namespace(), Kind::Schedule, call.name(), owner).await;
+
+    /// Lists inbound webhooks.
+    inbound_webhooks: GET "/v1/inbound-webhooks", Connect, [NAMESPACE, LIST] -> Page<InboundWebhook> =
+        call.admin()?.inbound_webhooks(call.namespace(), &call.query()?).await;
+    /// Describes an inbound webhook, without its secrets.
+    inbound_webhook: GET "/v1/inbound-webhooks/{name}", Connect, [NAMESPACE] -> InboundWebhook =
+        call.admin()?.inbound_webhook(call.namespace(), call.name()).await;
+    /// Creates or changes an inbound webhook. Only this answer shows a new secret.
+    save_inbound_webhook: PUT "/v1/inbound-webhooks/{name}", Connect, [NAMESPACE]
+        (new: NewInboundWebhook) -> SavedWebhook =
+        call.admin()?.save_inbound_webhook(call.namespace(), call.name(), new).await;
+    /// Gives an inbound webhook a new secret. The old secret passes too for a while.
+    rotate_inbound_webhook: POST "/v1/inbound-webhooks/{name}/rotate", Connect, [NAMESPACE]
+        (new: WebhookRotation) -> SavedWebhook =
+        call.admin()?.rotate_inbound_webhook(call.namespace(), call.name(), new).await;
+    /// Deletes an inbound webhook. Its topic stays.
+    delete_inbound_webhook: DELETE "/v1/inbound-webhooks/{name}", Connect, [NAMESPACE] =
+        call.admin()?.delete_definition(call.namespace(), Kind::InboundWebhook, call.name()).await;
+    /// Pauses an inbound webhook, whose provider then gets the status 503.
+    pause_inbound_webhook: POST "/v1/inbound-webhooks/{name}/pause", Connect, [NAMESPACE] (pause: NewPause) =
+        call.admin()?.pause_definition(call.namespace(), Kind::InboundWebhook, call.name(), pause).await;
+    /// Resumes a paused inbound webhook.
+    resume_inbound_webhook: POST "/v1/inbound-webhooks/{name}/resume", Connect, [NAMESPACE] =
+        call.admin()?.resume_definition(call.namespace(), Kind::InboundWebhook, call.name()).await;
+    /// Gives an inbound webhook another owner. The secret stays.
+    set_inbound_webhook_owner: POST "/v1/inbound-webhooks/{name}/owner", Connect, [NAMESPACE] (owner: NewOwner) =
+        call.admin()?.set_definition_owner(call.namespace(), Kind::InboundWebhook, call.name(), owner).await;
 
     /// Lists webhooks with their backlogs.
     webhooks: GET "/v1/webhooks", Connect, [NAMESPACE, LIST] -> Page<Webhook> =

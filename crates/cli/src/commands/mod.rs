@@ -92,6 +92,9 @@ pub enum Command {
     /// Publish an event by cron, at a rate or at one time
     #[command(subcommand)]
     Schedule(events::ScheduleCommand),
+    /// Store the signed requests of GitHub, Stripe and others in a topic
+    #[command(subcommand)]
+    InboundWebhook(events::InboundCommand),
     /// List, redrive and discard dead letters
     #[command(subcommand)]
     DeadLetters(dead_letters::DeadLettersCommand),
@@ -169,14 +172,13 @@ pub enum Command {
 
 /// The lines of `polylog --help` for these commands. A test fails if a command is in no row.
 pub const OVERVIEW: &[Row] = &[
-    Row::new(Task::Messages, &["produce", "consume"], "Write and read messages, one for each line"),
-    Row::new(Task::Messages, &["message", "mqtt"], "Find and follow messages; manage MQTT devices"),
+    Row::new(Task::Messages, &["produce", "consume", "message"], "Write, read, find and follow messages"),
     Row::new(Task::Messages, &["sql", "sql-job", "schema"], "Query topics; manage SQL jobs and schemas"),
     Row::new(Task::Messages, &["topic", "group", "transaction"], "Manage topics, consumer groups and transactions"),
     Row::new(Task::Messages, &["queue", "dead-letters"], "Manage queues, and send failed messages back"),
     Row::new(Task::Messages, &["exchange", "binding", "policy"], "Route messages; configure many queues at once"),
-    Row::new(Task::Messages, &["trigger", "webhook"], "Filter events, and push them to HTTP endpoints"),
-    Row::new(Task::Messages, &["schedule"], "Get events from a clock"),
+    Row::new(Task::Messages, &["trigger", "schedule", "webhook"], "Filter and schedule events; push them over HTTP"),
+    Row::new(Task::Messages, &["inbound-webhook", "mqtt"], "Take signed requests; manage MQTT devices"),
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain and replace nodes, move and add shards"),
@@ -203,6 +205,7 @@ impl Command {
             Command::Trigger(command) => (command.run(), docs::EVENTS),
             Command::Webhook(command) => (command.run(), docs::EVENTS),
             Command::Schedule(command) => (command.run(), docs::SCHEDULES),
+            Command::InboundWebhook(command) => (command.run(), docs::INBOUND_WEBHOOKS),
             Command::DeadLetters(command) => (command.run(), docs::DEAD_LETTERS),
             Command::Exchange(command) => (command.run(), docs::QUEUES),
             Command::Binding(command) => (command.run(), docs::QUEUES),

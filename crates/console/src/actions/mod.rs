@@ -8,6 +8,7 @@
 mod access;
 mod alerts;
 mod data;
+mod inbound;
 mod input;
 mod jobs;
 mod links;
@@ -55,6 +56,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .chain(trace::ACTIONS)
         .chain(triggers::ACTIONS)
         .chain(webhooks::ACTIONS)
+        .chain(inbound::ACTIONS)
         .find(|action| action.id == id)
 }
 
@@ -281,6 +283,7 @@ fn section_of(page: &str) -> &str {
         "trigger" => "triggers",
         "webhook" => "webhooks",
         "schedule" => "schedules",
+        "inbound-webhook" => "inbound-webhooks",
         "link" => "links",
         "user" => "access",
         list => list,

@@ -123,11 +123,7 @@ pub static ACTIONS: &[Action] = &[
         risk: Risk::Disrupts,
         fields: &[Field::text("overlap", ("The old secret signs for", "旧密钥继续签名的时长")).example("24h")],
         operation: "rotate_webhook",
-        body: |it| {
-            let overlap_ms = it.optional("overlap").map(|text| read_duration_ms(text.trim())).transpose();
-            let advice = ("Enter a time such as 0s, 30m or 24h.", "请输入时长，例如 0s、30m 或 24h。");
-            Ok(json!({ "overlap_ms": overlap_ms.map_err(|_| it.fault("overlap", advice))? }))
-        },
+        body: |it| Ok(json!({ "overlap_ms": overlap_ms(it)? })),
         command: |it| it.line("webhook rotate {name} --overlap={overlap} --namespace={ns}"),
         ..WEBHOOK
     },
@@ -145,6 +141,12 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
 ];
+
+pub fn overlap_ms(input: &Input) -> Result<Option<i64>, Fault> {
+    let overlap_ms = input.optional("overlap").map(|text| read_duration_ms(text.trim())).transpose();
+    let advice = ("Enter a time such as 0s, 30m or 24h.", "请输入时长，例如 0s、30m 或 24h。");
+    overlap_ms.map_err(|_| input.fault("overlap", advice))
+}
 
 fn definition(input: &Input) -> Result<Value, Fault> {
     Ok(json!({

@@ -12,6 +12,7 @@ mod dead_letters;
 mod encryption;
 mod finder;
 mod groups;
+mod inbound;
 mod links;
 mod log_stores;
 pub mod login;
@@ -70,6 +71,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "webhook" => webhooks::one(view).await,
         "schedules" => schedules::list(view).await,
         "schedule" => schedules::one(view).await,
+        "inbound-webhooks" => inbound::list(view).await,
+        "inbound-webhook" => inbound::one(view).await,
         "groups" => groups::list(view).await,
         "group" => groups::one(view).await,
         "dead-letters" => dead_letters::list(view).await,

@@ -22,6 +22,7 @@ pub static SECTIONS: [(Words, &[Section]); 3] = [
             ("routing", ("Routing", "路由"), lu::LuRoute, "exchanges", docs::QUEUES),
             ("triggers", ("Triggers", "触发器"), lu::LuZap, "triggers", docs::EVENTS),
             ("webhooks", ("Webhooks", "Webhook"), lu::LuWebhook, "webhooks", docs::EVENTS),
+            ("inbound-webhooks", ("Inbound", "入站 Webhook"), lu::LuGlobe, "inbound_webhooks", docs::INBOUND_WEBHOOKS),
             ("schedules", ("Schedules", "定时计划"), lu::LuClock, "schedules", docs::SCHEDULES),
             ("schemas", ("Schemas", "Schema"), lu::LuBraces, "subjects", docs::SCHEMAS),
             ("messages", ("Messages", "消息"), lu::LuMailSearch, "search", docs::MESSAGES),

@@ -10,7 +10,7 @@
 
 mod events;
 mod leases;
-mod names;
+pub(crate) mod names;
 mod position;
 mod publish;
 mod query;

@@ -82,7 +82,7 @@ impl Running {
                 Some(outcome)
             }
             DriverReply::Refused(refusal) => Some(fail(cx, ErrorCode::SaslAuthenticationFailed, &explain(refusal))),
-            DriverReply::Edited(_) | DriverReply::Redriven(_) => Some(unexpected_reply()),
+            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) => Some(unexpected_reply()),
         }
     }
 }

@@ -113,9 +113,10 @@ impl Login {
                 return Some(Outcome::Granted(ctx, request));
             }
             DriverReply::Refused(why) => why,
-            DriverReply::Challenge(_) | DriverReply::Edited(_) | DriverReply::Redriven(_) => {
-                login::Refusal::Credentials
-            }
+            DriverReply::Challenge(_)
+            | DriverReply::Edited(_)
+            | DriverReply::Redriven(_)
+            | DriverReply::Verified(_) => login::Refusal::Credentials,
         };
         Some(Outcome::Refused(request, refusal(why)))
     }

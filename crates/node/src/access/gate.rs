@@ -13,7 +13,7 @@
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
 use super::failures::LoginFailure;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
-use super::{edits, grants, password_check, redrives};
+use super::{edits, grants, inbound, password_check, redrives};
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
@@ -172,6 +172,17 @@ impl Gate {
                 let peer = self.peer;
                 Some(Step::Later(Box::pin(async move { Checked::Redriven(redrives::run(&node, peer, request).await) })))
             }
+            DriverRequest::Verify(mut request) => {
+                request.namespace =
+                    request.namespace.or_else(|| self.endpoint.login.namespace.as_deref().map(Arc::from));
+                let node = node.clone();
+                let connection = self.connection;
+                let protocol = Some(self.endpoint.protocol.name);
+                let who = Requester { address: Some(self.peer), protocol, ..Requester::default() };
+                Some(Step::Later(Box::pin(async move {
+                    Checked::Verified(inbound::run(&node, connection, who, &request).await)
+                })))
+            }
         };
         let step = step.unwrap_or_else(|| {
             self.report(LoginFailure::Wrong, claimed.as_deref(), None);
@@ -211,6 +222,10 @@ impl Gate {
             }
             (Checked::Edited(result), _) => DriverReply::Edited(result),
             (Checked::Redriven(result), _) => DriverReply::Redriven(result),
+            (Checked::Verified(verdict), _) => {
+                self.has_granted |= verdict.is_ok();
+                DriverReply::Verified(verdict)
+            }
             (Checked::RightPassword | Checked::Refused, _) => REFUSED,
         }
     }
@@ -230,7 +245,8 @@ impl Gate {
             DriverRequest::Enter { .. }
             | DriverRequest::Visit
             | DriverRequest::EditUser(_)
-            | DriverRequest::Redrive(_) => return None,
+            | DriverRequest::Redrive(_)
+            | DriverRequest::Verify(_) => return None,
         };
         match proof {
             Proof::Absent | Proof::Certificate => self.certificate.clone(),

@@ -10,6 +10,7 @@ pub mod failures;
 pub mod first_users;
 pub mod gate;
 pub mod grants;
+mod inbound;
 pub mod jwks;
 mod jwt;
 pub mod login_queue;

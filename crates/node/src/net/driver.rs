@@ -188,7 +188,13 @@ impl<S: Session> Driver<S> {
             ConnectionMail::Lost(shard) => Event::ShardLost(shard),
             ConnectionMail::Checked(checked) => {
                 self.check = None;
-                Event::DriverReply(self.gate.checked(&self.node, &catalog.access, checked))
+                let verdict = self.gate.checked(&self.node, &catalog.access, checked);
+                // The publish of an inbound webhook counts against the quotas of its owner.
+                if let DriverReply::Verified(Ok(verified)) = &verdict {
+                    self.meter.identify(&verified.ctx);
+                    self.select_quotas(now, catalog);
+                }
+                Event::DriverReply(verdict)
             }
             ConnectionMail::Close(reason) => Event::Disconnect(reason),
             ConnectionMail::Access | ConnectionMail::Reserved(_) => return,

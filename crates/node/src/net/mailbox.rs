@@ -64,6 +64,7 @@ pub enum Checked {
     Refused,
     Edited(Result<(), EditError>),
     Redriven(contract::redrives::Redrives),
+    Verified(contract::inbound::Verdict),
 }
 
 #[derive(Debug, Default)]

@@ -100,6 +100,7 @@ kinds! {
     Webhook           "webhooks"            Stays Stops Goes      yes  no      yes    yes    yes      yes;
     Trigger           "triggers"            Stops Stops Goes      yes  no      yes    yes    yes      yes;
     Schedule          "schedules"           Stops Stops Goes      yes  no      yes    yes    yes      yes;
+    InboundWebhook    "inbound_webhooks"    Stops Stops Goes      yes  no      yes    yes    yes      yes;
     Binding           "bindings"            Goes  Stays Goes      yes  yes     yes    yes    yes      yes;
     Recording         "mqtt_recordings"     Goes  Stays Goes      yes  yes     yes    yes    yes      yes;
     CommandTopic      "mqtt_command_topics" Stays Stays Goes      yes  yes     yes    yes    yes      yes;

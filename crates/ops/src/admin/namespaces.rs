@@ -194,7 +194,7 @@ impl Admin {
             // Each head and service forgets the namespace with one command, which covers the kinds of the next arm.
             Namespace => delete_all(scope, self.host.purges()).await,
             Subject | SchemaConfig | Trigger | Webhook | SqlObject | Table | Link | Session | RetainedMessage
-            | Schedule | BrokerSetting | SubscriptionGroup | NameServerValue => Ok(()),
+            | Schedule | InboundWebhook | BrokerSetting | SubscriptionGroup | NameServerValue => Ok(()),
             // These end with their topics and exchanges.
             Binding | Recording | CommandTopic | GroupOffset => Ok(()),
             // The grants have gone first, and the policies are a part of the namespace's row.

@@ -106,6 +106,7 @@ impl Listeners {
             json!({ "action": "all", "resource": "topic", "prefix": format!("trigger.{user}") }),
             json!({ "action": "all", "resource": "topic", "prefix": format!("webhook.{user}") }),
             json!({ "action": "all", "resource": "topic", "prefix": format!("schedule.{user}") }),
+            json!({ "action": "all", "resource": "topic", "prefix": format!("inbound-webhook.{user}") }),
             json!({ "action": "all", "resource": "group", "prefix": user }),
             json!({ "action": "read", "resource": "topic", "name": "amq.topic", "keys": keys }),
             json!({ "action": "write", "resource": "topic", "name": "amq.topic", "keys": keys }),

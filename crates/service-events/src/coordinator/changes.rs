@@ -159,7 +159,7 @@ impl Events {
             return Err(EventsError::Denied("only an administrator deletes all triggers and webhooks".to_owned()));
         }
         let mut decision = Decision::default();
-        for kind in [Kind::Trigger, Kind::Webhook, Kind::Schedule] {
+        for kind in [Kind::Trigger, Kind::Webhook, Kind::Schedule, Kind::InboundWebhook] {
             for (id, _) in self.store.starting_at(call.ctx.namespace, kind, "") {
                 add_deletion(&mut decision, &call.ctx, id);
             }
@@ -357,7 +357,7 @@ impl Events {
         }
     }
 
-    fn topic(&self, call: &Call, name: &str) -> Result<Arc<Topic>, EventsError> {
+    pub(super) fn topic(&self, call: &Call, name: &str) -> Result<Arc<Topic>, EventsError> {
         let topic = self.catalog.by_name(&call.ctx, name).cloned();
         topic.ok_or_else(|| EventsError::Invalid(format!("the topic {name} does not exist")))
     }

@@ -8,6 +8,7 @@
 //! | `queries.rs` | lists, descriptions and the sender's reports |
 //! | `rounds.rs` | the router's copies, in one frame with their cursors |
 //! | `schedules.rs` | the firings of schedules, in one frame with their positions |
+//! | `inbound.rs` | the requests about inbound webhooks |
 //! | `followers.rs` | the sessions that wait for changes |
 //! | `maintenance.rs` | the consequences of changed rights, users and topics |
 //!
@@ -15,6 +16,7 @@
 
 mod changes;
 mod followers;
+mod inbound;
 mod maintenance;
 mod queries;
 mod rounds;
@@ -23,6 +25,7 @@ mod schedules;
 mod store;
 
 use crate::definitions::EVENTS;
+use crate::requests::{CountInbound, DescribeInbound, FindInbound, ListInbound, PutInbound};
 use crate::requests::{Delete, DescribeTrigger, DescribeWebhook, EventsError, FIRST_CHANGE, FIRST_VOLATILE, Follow};
 use crate::requests::{DescribeSchedule, ListSchedules, PutSchedule};
 use crate::requests::{ListTriggers, ListWebhooks, Purge, PutTrigger, PutWebhook, Replay, Report, Request, Resume};
@@ -120,7 +123,9 @@ impl Events {
         }
         let (number, body) = input.split_first().ok_or(EventsError::Malformed)?;
         match *number {
-            Follow::NUMBER | Report::NUMBER | TriggerRound::NUMBER if !call.is_broker() => {
+            Follow::NUMBER | Report::NUMBER | TriggerRound::NUMBER | FindInbound::NUMBER | CountInbound::NUMBER
+                if !call.is_broker() =>
+            {
                 Err(EventsError::Denied("only the broker sends this request".to_owned()))
             }
             TriggerRound::NUMBER => Ok(self.begin_round(call, read(body)?)),
@@ -133,6 +138,11 @@ impl Events {
             ListSchedules::NUMBER => Ok(self.list_schedules(call, read(body)?)),
             DescribeSchedule::NUMBER => self.describe_schedule(call, read(body)?),
             PutSchedule::NUMBER => self.put_schedule(call, read(body)?),
+            ListInbound::NUMBER => Ok(self.list_inbound(call, read(body)?)),
+            DescribeInbound::NUMBER => self.describe_inbound(call, read(body)?),
+            FindInbound::NUMBER => self.find_inbound(call, read(body)?),
+            CountInbound::NUMBER => Ok(self.count_inbound(call, read(body)?)),
+            PutInbound::NUMBER => self.put_inbound(call, read(body)?),
             PutTrigger::NUMBER => self.put_trigger(call, read(body)?),
             PutWebhook::NUMBER => self.put_webhook(call, read(body)?),
             Delete::NUMBER => self.delete(call, read(body)?),

@@ -34,7 +34,7 @@ pub(super) fn queues_of(id: &Id, body: &Body) -> Vec<(Arc<str>, Arc<QueueSetting
     let settings = match body {
         Body::Trigger(..) => Trigger::queue_settings(),
         Body::Webhook(webhook, _) => webhook.queue_settings(),
-        Body::Schedule(..) => return Vec::new(),
+        Body::Schedule(..) | Body::Inbound(..) => return Vec::new(),
     };
     let dead_queue = (id.kind.dead_queue(&id.name).into(), dead_queue_settings().into());
     vec![dead_queue, (id.kind.queue(&id.name).into(), settings.into())]

@@ -10,6 +10,7 @@
 //!   2 cursors  topic id | partition u32       count | each, by run { run - last | offset - last | target } (varints)
 //!   3 schedule namespace u64 | name           JSON of `Definition`
 //!   4 progress namespace u64 | name           JSON of that schedule's `Progress`
+//!   5 inbound  namespace u64 | name           JSON of `Definition`
 //! ```
 //! One pair holds the cursors of all triggers in a partition, so a round of 100 triggers writes about 300 bytes.
 //! A trigger without an entry there stands at its own start, so a creation or a replay writes only the trigger's pair.
@@ -19,7 +20,8 @@
 //! - The cursors of partition 0 exist as long as the topic and one of its triggers exist.
 
 use crate::definitions::{Destination, Kind, Owner, Pause, Secrets, Trigger, Webhook};
-use crate::requests::{ATTEMPTS_MAX, Attempt, Position, TriggerStats, WORDS_BYTES_MAX, WebhookCounts};
+use crate::inbound::InboundWebhook;
+use crate::requests::{ATTEMPTS_MAX, Attempt, InboundStats, Position, TriggerStats, WORDS_BYTES_MAX, WebhookCounts};
 use crate::schedule::{Progress, Schedule};
 use bytes::Bytes;
 use kernel::Ctx;
@@ -69,6 +71,8 @@ pub(super) enum Body {
     Trigger(Trigger, Run),
     Webhook(Webhook, Secrets),
     Schedule(Schedule, Start),
+    /// These secrets have no headers.
+    Inbound(InboundWebhook, Secrets),
 }
 
 /// The wall-clock times from which a schedule fires.
@@ -106,6 +110,7 @@ pub(super) struct Entry {
     pub delay: Option<String>,
     /// The attempts that this firing has had.
     pub delay_count: u32,
+    pub inbound_stats: InboundStats,
 }
 
 /// A topic with triggers.
@@ -135,6 +140,7 @@ impl Id {
             Kind::Trigger => 0,
             Kind::Webhook => 1,
             Kind::Schedule => 3,
+            Kind::InboundWebhook => 5,
         })
     }
 
@@ -174,6 +180,7 @@ impl Key {
                 return Some(Key::Cursors(TopicId(*topic), u32::from_be_bytes(partition.try_into().ok()?)));
             }
             (3 | 4, rest) => (Kind::Schedule, rest),
+            (5, rest) => (Kind::InboundWebhook, rest),
             _ => return None,
         };
         let (namespace, name) = rest.split_first_chunk()?;
@@ -259,10 +266,18 @@ impl Definition {
         }
     }
 
+    pub fn inbound(&self) -> Option<(&InboundWebhook, &Secrets)> {
+        match &self.body {
+            Body::Inbound(webhook, secrets) => Some((webhook, secrets)),
+            _ => None,
+        }
+    }
+
     /// The topic without which a definition of a kind without dead letters must stop.
     pub fn target_topic(&self) -> Option<&str> {
         match &self.body {
             Body::Schedule(Schedule { target: Destination::Topic(name), .. }, _) => Some(name),
+            Body::Inbound(webhook, _) => Some(&webhook.topic),
             _ => None,
         }
     }
@@ -272,6 +287,7 @@ impl Definition {
             Body::Trigger(trigger, _) => trigger.missing_right(ctx),
             Body::Webhook(webhook, _) => webhook.missing_right(ctx),
             Body::Schedule(schedule, _) => schedule.target.missing_right(ctx),
+            Body::Inbound(webhook, _) => webhook.missing_right(ctx),
         }
     }
 
@@ -352,6 +368,7 @@ impl Store {
                 attempts: Default::default(),
                 delay: None,
                 delay_count: 0,
+                inbound_stats: Default::default(),
             },
         };
         self.entries.insert(id.clone(), entry);

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog trigger`, `webhook` and `schedule`. This file holds the verbs that they share.
+//! `polylog trigger`, `webhook`, `schedule` and `inbound-webhook`. This file holds the verbs that they share.
 //!
 //! JSON: each command prints the answer of `/v1`. A change without an answer prints `{"done": [name]}`.
 
+mod inbound;
 mod schedule;
 mod trigger;
 mod webhook;
 
+pub use inbound::InboundCommand;
 pub use schedule::ScheduleCommand;
 pub use trigger::TriggerCommand;
 pub use webhook::WebhookCommand;

@@ -158,14 +158,18 @@ impl WebhookCommand {
             WebhookCommand::Pause(pause) => pause.run(KIND),
             WebhookCommand::Resume(it) => it.resume(KIND),
             WebhookCommand::SetOwner(change) => change.run(KIND),
-            WebhookCommand::Rotate(Rotate { overlap_ms, own_secret, it }) => {
-                let secret = own_secret.then(|| read_line("New secret")).transpose()?;
-                let body = json!({ "secret": secret, "overlap_ms": overlap_ms });
-                report(it, "rotated", &it.call(KIND, "POST", "/rotate", Some(body))?)
-            }
+            WebhookCommand::Rotate(rotate) => rotate.run(KIND),
             WebhookCommand::Redrive(redrive) => redrive.run(KIND),
             WebhookCommand::Delete(delete) => delete.run(KIND),
         }
+    }
+}
+
+impl Rotate {
+    pub(super) fn run(&self, kind: Kind) -> Result<(), CommandError> {
+        let secret = self.own_secret.then(|| read_line("New secret")).transpose()?;
+        let body = json!({ "secret": secret, "overlap_ms": self.overlap_ms });
+        report(&self.it, "rotated", &self.it.call(kind, "POST", "/rotate", Some(body))?)
     }
 }
 
@@ -191,7 +195,7 @@ impl Create {
     }
 }
 
-fn read_line(prompt: &str) -> Result<String, CommandError> {
+pub(super) fn read_line(prompt: &str) -> Result<String, CommandError> {
     read_secret(prompt)?.ok_or_else(|| CommandError::usage(format!("standard input lacks a line: {prompt}")))
 }
 
@@ -212,10 +216,10 @@ fn read_size(text: &str) -> Result<u64, String> {
 }
 
 /// A new secret is the only line on standard output, so that a script can keep the secret.
-fn report(it: &Named, verb: &str, saved: &Value) -> Result<(), CommandError> {
+pub(super) fn report(it: &Named, verb: &str, saved: &Value) -> Result<(), CommandError> {
     let api = &it.place.api;
     let secret = saved["secret"].as_str();
-    let note = secret.map(|_| "give this secret to the endpoint; the broker shows it only once:".to_owned());
+    let note = secret.map(|_| "give this secret to the other side; the broker shows it only once:".to_owned());
     api.report(saved, std::iter::once(format!("{verb}: {}", it.name)).chain(note))?;
     match secret.filter(|_| !api.json) {
         Some(secret) => Output::new(false).document_or_texts(saved, std::iter::once(format!("{secret}\n"))),

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The sections of triggers, webhooks and schedules. A new definition belongs to its owner from its first moment.
+//! The sections of triggers, webhooks, schedules and inbound webhooks.
+//!
+//! A new definition belongs to its owner from its first moment.
 
 use super::{Effect, Found, Object, Role, Section, Shape, parse, picked};
-use crate::admin::events::home_shard::{walk_schedules, walk_triggers, walk_webhooks};
+use crate::admin::events::home_shard::{walk_inbound, walk_schedules, walk_triggers, walk_webhooks};
+use crate::admin::events::inbound::{InboundWebhook, NewInboundWebhook};
 use crate::admin::events::schedules::{NewSchedule, Schedule};
 use crate::admin::events::shapes::{NewPause, NewTrigger, NewWebhook, TriggerTarget};
 use crate::admin::events::{Kind, rows};
@@ -10,7 +13,7 @@ use crate::admin::loss::Loss;
 use crate::admin::{Admin, AdminError, Result};
 use serde_json::{Value, json};
 use service_events::definitions::{Cause, Owner, Pause, Webhook};
-use service_events::requests::{ScheduleStatus, TriggerStatus, WebhookStatus};
+use service_events::requests::{InboundStatus, ScheduleStatus, TriggerStatus, WebhookStatus};
 use service_events::schedule::Schedule as StoredSchedule;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,6 +94,27 @@ pub static SCHEDULES: Section = Section {
     delete: pending!(|it| it.admin.delete_definition(&it.namespace, Kind::Schedule, it.name()).await),
 };
 
+pub static INBOUND_WEBHOOKS: Section = Section {
+    shape: Shape {
+        extra: &["name", "owner", "paused"],
+        defaults: || json!({ "paused": false }),
+        secrets: &["secret"],
+        ..Shape::NAMED
+    },
+    check: Section::parses::<NewInboundWebhook>,
+    list: pending!(|admin, namespace| inbound_webhooks(admin, namespace).await),
+    compare: Section::safe,
+    put: pending!(|it| {
+        // A random secret would make the webhook refuse everything that the provider sends.
+        let secret = it.differs("provider").then(|| it.required_secret("secret")).transpose()?;
+        let new = NewInboundWebhook { secret, ..it.request()? };
+        it.creator()?.save_inbound_webhook(&it.namespace, it.name(), new).await?;
+        pause_new(it, Kind::InboundWebhook).await.map(|()| None)
+    }),
+    loss: Section::no_loss,
+    delete: pending!(|it| it.admin.delete_definition(&it.namespace, Kind::InboundWebhook, it.name()).await),
+};
+
 impl Admin {
     /// The names of the queues that belong to the triggers and webhooks which the caller may see.
     pub async fn event_queues(&self, namespace: &str) -> Result<BTreeSet<String>> {
@@ -155,6 +179,19 @@ async fn schedules(admin: &Admin, namespace: &str) -> Result<Vec<Found>> {
         all.push(Found { row: with_status(row, &status.owner, status.pause.as_ref()), role });
     };
     walk_schedules(&admin.enter(namespace)?, add).await?;
+    Ok(all)
+}
+
+async fn inbound_webhooks(admin: &Admin, namespace: &str) -> Result<Vec<Found>> {
+    let scope = admin.enter(namespace)?;
+    let mut all = Vec::new();
+    let add = |found: InboundStatus| {
+        let status = found.status.clone();
+        let row = picked(&InboundWebhook::of(&scope, found), &["name", "provider", "topic"]);
+        let pause = status.pause.as_ref();
+        all.push(Found { row: with_status(row, &status.owner, pause), role: role_of(pause) });
+    };
+    walk_inbound(&scope, add).await?;
     Ok(all)
 }
 

@@ -8,7 +8,7 @@ use kernel::auth::{Action, Resource};
 use model::format::Format;
 use service_events::definitions::{Kind, check_name};
 use service_events::requests::{EventsError, ListTriggers, ListWebhooks, Request, TriggerStatus, WebhookStatus};
-use service_events::requests::{ListSchedules, Page, ScheduleStatus};
+use service_events::requests::{InboundStatus, ListInbound, ListSchedules, Page, ScheduleStatus};
 use std::fmt::Display;
 
 impl Admin {
@@ -60,8 +60,13 @@ pub async fn walk_schedules(scope: &Scope, visit: impl FnMut(ScheduleStatus)) ->
     if has_format_5(scope) { walk(scope, ListSchedules, |it| &it.schedule.name, visit).await } else { Ok(()) }
 }
 
+/// Like [`walk_triggers`].
+pub async fn walk_inbound(scope: &Scope, visit: impl FnMut(InboundStatus)) -> Result<()> {
+    if has_format_5(scope) { walk(scope, ListInbound, |it| &it.webhook.name, visit).await } else { Ok(()) }
+}
+
 /// Before format 5, the home shard may run on a node that does not know the newer kinds, and none of them exists.
-fn has_format_5(scope: &Scope) -> bool {
+pub(super) fn has_format_5(scope: &Scope) -> bool {
     scope.catalog().format().allows(Format::V5)
 }
 

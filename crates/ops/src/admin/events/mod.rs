@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Triggers, webhooks and schedules. This file holds the operations that all kinds share.
+//! Triggers, webhooks, schedules and inbound webhooks. This file holds the operations that all kinds share.
 //!
 //! | file | owns |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | `triggers.rs`, `trials.rs` | the operations on triggers, and the test of a definition |
 //! | `webhooks.rs` | the operations on webhooks, their secrets and their addresses |
 //! | `schedules.rs` | the operations on schedules, with their shapes |
+//! | `inbound.rs` | the same for inbound webhooks, and the check of their requests |
 //! | `rows.rs` | backlogs and states, for callers, metrics and alerts |
 //! | `home_shard.rs` | the way to the coordinator of `service-events` |
 //!
@@ -15,6 +16,7 @@
 //! Must not know: how an event travels.
 
 pub(super) mod home_shard;
+pub mod inbound;
 pub(super) mod rows;
 pub mod schedules;
 pub mod shapes;
@@ -85,7 +87,9 @@ impl Admin {
         match kind {
             Kind::Trigger => ask(&scope, DescribeTrigger(name.to_owned())).await.map(drop)?,
             Kind::Webhook => ask(&scope, DescribeWebhook(name.to_owned())).await.map(drop)?,
-            Kind::Schedule => return Err(AdminError::invalid(format!("the {kind} has no dead letters"))),
+            Kind::Schedule | Kind::InboundWebhook => {
+                return Err(AdminError::invalid(format!("the {kind} has no dead letters")));
+            }
         }
         self.start_redrive(namespace, NewJob { queue: Some(kind.dead_queue(name)), ..job }).await
     }

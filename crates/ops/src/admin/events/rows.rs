@@ -3,7 +3,8 @@
 //!
 //! Owns: the meaning of a backlog and of each state, and the hidden parts of a URL. Must not know: who may see a row.
 
-use super::home_shard::{walk_schedules, walk_triggers, walk_webhooks};
+use super::home_shard::{walk_inbound, walk_schedules, walk_triggers, walk_webhooks};
+use super::inbound::InboundWebhook;
 use super::schedules::Schedule;
 use super::shapes::{AttemptOutcome, DeliveryState, Trigger, Webhook, WebhookAttempt, WebhookMode};
 use crate::admin::error::optional;
@@ -31,6 +32,7 @@ pub struct Census {
     pub triggers: Vec<Trigger>,
     pub webhooks: Vec<Webhook>,
     pub schedules: Vec<Schedule>,
+    pub inbound: Vec<InboundWebhook>,
 }
 
 impl Census {
@@ -52,7 +54,9 @@ impl Census {
         let webhooks = webhooks(&scope, found_webhooks).await?;
         let mut schedules = Vec::new();
         walk_schedules(&scope, |status| schedules.push(Schedule { payload: String::new(), ..status.into() })).await?;
-        Ok(Census { namespace: scope.name, triggers, webhooks, schedules })
+        let mut inbound = Vec::new();
+        walk_inbound(&scope, |status| inbound.push(InboundWebhook::of(&scope, status))).await?;
+        Ok(Census { namespace: scope.name, triggers, webhooks, schedules, inbound })
     }
 }
 

@@ -267,7 +267,7 @@ pub struct SavedWebhook {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookRotation {
-    /// `whsec_` and the base64 of 24 to 64 bytes. By default the broker makes a random secret.
+    /// `whsec_` and the base64 of 24 to 64 bytes, or an inbound webhook's secret. By default the broker makes a secret.
     pub secret: Option<String>,
     /// The old secret signs too for this long, at most 30 days. The default is 24 hours.
     pub overlap_ms: Option<u64>,

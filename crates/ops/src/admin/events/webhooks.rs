@@ -89,9 +89,7 @@ impl Admin {
     /// Requests carry the signatures of both secrets until the overlap ends.
     pub async fn rotate_webhook(&self, namespace: &str, name: &str, new: WebhookRotation) -> Result<SavedWebhook> {
         let scope = self.enter_changing_events(namespace)?;
-        let overlap_ms @ ..=OVERLAP_MS_MAX = new.overlap_ms.unwrap_or(OVERLAP_MS_DEFAULT) else {
-            return Err(AdminError::invalid("the overlap is at most 30 days"));
-        };
+        let overlap_ms = overlap_ms(&new)?;
         let (secret, made) = self.seal_secret(new.secret)?;
         ask(&scope, Rotate { name: name.to_owned(), secret, overlap_ms }).await?;
         self.audit_events(&scope, Kind::Webhook, name, "got a new secret");
@@ -147,6 +145,13 @@ impl Admin {
             Ok((name, Sealed(self.host.outlet().seal(Secrets::HEADER, &value)?)))
         };
         headers.into_iter().map(seal).collect()
+    }
+}
+
+pub(super) fn overlap_ms(rotation: &WebhookRotation) -> Result<u64> {
+    match rotation.overlap_ms.unwrap_or(OVERLAP_MS_DEFAULT) {
+        overlap_ms @ ..=OVERLAP_MS_MAX => Ok(overlap_ms),
+        _ => Err(AdminError::invalid("the overlap is at most 30 days")),
     }
 }
 

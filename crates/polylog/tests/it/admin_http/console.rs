@@ -21,6 +21,7 @@ const LISTS: &[&str] = &[
     "triggers",
     "webhooks",
     "schedules",
+    "inbound-webhooks",
     "schemas",
     "groups",
     "transactions",
@@ -401,6 +402,13 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         resume-schedule?name=s | - | schedules | Running
         set-schedule-owner?name=s | user=guest | schedules | Running
         delete-schedule?name=s | - | schedules | No schedules yet
+        create-inbound-webhook | name=i&provider=github&topic=t | inbound-webhook?name=i | /webhooks/i
+        change-inbound-webhook?name=i | topic=paid | inbound-webhooks | topic?name=paid
+        rotate-inbound-webhook?name=i | secret=next&overlap=5h | inbound-webhook?name=i | <time
+        pause-inbound-webhook?name=i | reason=later | inbound-webhook?name=i | later
+        resume-inbound-webhook?name=i | - | inbound-webhooks | Running
+        set-inbound-webhook-owner?name=i | user=guest | inbound-webhooks | Running
+        delete-inbound-webhook?name=i | - | inbound-webhooks | No inbound webhooks yet
         delete-topic?name=t | confirm=t | topics | !/topic?name=t
         create-copy | name=up&direction=out&topics=none&addresses=127.0.0.1:9&tls=false | link?name=up | >none<
         change-link?name=up | user=edge&password=p | link?name=up | >edge<

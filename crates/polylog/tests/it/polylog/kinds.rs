@@ -24,6 +24,7 @@ const OWNED: &str = r#""owner":"ann""#;
 const SECRETS: &str = r#"{
     "users/ann": {"password": "hidden-word"},
     "webhooks/w": {"full_url": "http://127.0.0.1:1/a-token-hidden-in-here?hidden", "headers": {"a": "hidden"}},
+    "inbound_webhooks/in": {"secret": "hidden"},
     "links/old": {"remote_password": "hidden"},
     "alert_channels/team": {"url": "http://127.0.0.1:1/hidden"}
 }"#;
@@ -118,6 +119,12 @@ fn sample(kind: Kind) -> [&'static str; 4] {
             "GET schedules/daily",
             OWNED,
             "schedule daily",
+        ],
+        Kind::InboundWebhook => [
+            r#"ann PUT inbound-webhooks/in {"provider":"github","topic":"t","secret":"hidden"}"#,
+            "GET inbound-webhooks/in",
+            OWNED,
+            "inbound-webhook in",
         ],
         Kind::Binding => [
             r#"ann POST exchanges/x/bindings {"destination":"t"}"#,

@@ -8,10 +8,11 @@ use crate::support::process::{Node, TestDir, until};
 use serde_json::json;
 
 /// The path of each kind of object that acts with its owner's rights, and the body that creates one.
-const OWNED: [(&str, &str); 5] = [
+const OWNED: [(&str, &str); 6] = [
     ("/v1/triggers/{name}", r#"{"topic":"cards","targets":[{"queue":"out"}]}"#),
     ("/v1/webhooks/{name}", r#"{"url":"http://127.0.0.1:1/"}"#),
     ("/v1/schedules/{name}", r#"{"expression":"0 0 29 2 *","target":{"queue":"out"}}"#),
+    ("/v1/inbound-webhooks/{name}", r#"{"provider":"github","topic":"cards"}"#),
     ("/v1/sql/objects/{name}", r#"{"kind":"sink","statement":"C","topic":"sums","inputs":["cards"],"plan":"p"}"#),
     ("/v1/topics/{name}/table", ""),
 ];

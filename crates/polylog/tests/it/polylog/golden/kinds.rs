@@ -43,6 +43,8 @@ const UNRELEASED: &[&str] = &[
     "checkpointed note Events 3",
     "logged note Events 4",
     "checkpointed note Events 4",
+    "logged note Events 5",
+    "checkpointed note Events 5",
 ];
 /// Kinds that no script can catch, because they last for milliseconds.
 const FLEETING: [&str; 5] = [
@@ -108,7 +110,7 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
         CoordinatorNumber::Sites => Some(&[128, 129]),
         CoordinatorNumber::AmqpTraces => Some(&[]),
         CoordinatorNumber::Outbox => Some(&[0, 1, 2]),
-        CoordinatorNumber::Events => Some(&[0, 1, 2, 3, 4]),
+        CoordinatorNumber::Events => Some(&[0, 1, 2, 3, 4, 5]),
         CoordinatorNumber::KafkaConfigs
         | CoordinatorNumber::Recalls
         | CoordinatorNumber::CopyPositions

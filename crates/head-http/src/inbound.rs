@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `POST /webhooks/NAME`: stores the body of a provider's signed request in the topic of an inbound webhook.
+//!
+//! The request needs no login. The driver verifies the signature, and lends the rights of the webhook's owner.
+//! Invariant: the status 202 follows the sync, whatever the topic's own setting allows.
+
+use crate::api::names::{decoded, find_topic};
+use crate::errors::{Kind, Refusal};
+use crate::login::VHOST;
+use crate::record::{self, Message};
+use crate::{Call, ORIGIN, Request, Response};
+use bytes::Bytes;
+use contract::inbound::{InboundError, SignedRequest, VerifiedRequest};
+use contract::login::{DriverReply, DriverRequest};
+use kernel::api::command::Publish;
+use kernel::auth::Action;
+use kernel::{Reply, limits::overload};
+use model::partitioner::place_of;
+use serde_json::json;
+use std::sync::Arc;
+
+const PREFIX: &str = "/webhooks/";
+
+pub(crate) fn is_inbound(request: &Request) -> bool {
+    request.path.starts_with(PREFIX)
+}
+
+pub(crate) async fn serve(call: &Call, request: Request) -> Response {
+    let mut response = receive(call, request).await.unwrap_or_else(|why| why.to_response());
+    // No password opens this path.
+    response.headers.retain(|(name, _)| *name != "www-authenticate");
+    response.named("webhook")
+}
+
+async fn receive(call: &Call, request: Request) -> Result<Response, Refusal> {
+    if request.method != "POST" {
+        return Err(Kind::WrongMethod { allowed: "POST" }.because("this path takes only POST"));
+    }
+    let name = decoded(&request.path[PREFIX.len()..])?;
+    let namespace = request.parameter(VHOST).map(Arc::from);
+    let Request { headers, body, .. } = request;
+    let signed = SignedRequest { namespace, name, headers, body: body.clone() };
+    match call.ask_driver(DriverRequest::Verify(Box::new(signed))).await {
+        DriverReply::Verified(Ok(verified)) => publish(call, *verified, body).await,
+        DriverReply::Verified(Err(InboundError::Unverified)) => {
+            Err(Kind::Credentials.because("the signature is wrong or too old, or the inbound webhook does not exist"))
+        }
+        DriverReply::Verified(Err(InboundError::Unavailable(why))) => Err(Kind::Unavailable.because(why)),
+        _ => Err(Refusal::unexpected()),
+    }
+}
+
+/// The delivery id is the record's key, so a repeated delivery reaches the partition of the first delivery.
+async fn publish(call: &Call, verified: VerifiedRequest, body: Bytes) -> Result<Response, Refusal> {
+    let VerifiedRequest { ctx, topic, delivery_id, headers } = verified;
+    let owner = Call { task: call.acting_as(ctx), ..call.clone() };
+    let topic = find_topic(&owner, &topic, Action::Write)?;
+    let key = delivery_id.map(Bytes::from);
+    let index = place_of(key.as_deref().unwrap_or(&call.random()), topic.unreserved_count());
+    let at = topic.partition(index as u32).ok_or_else(Refusal::unexpected)?;
+    let has_keys = key.is_some();
+    let headers = headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+    let publish = Publish {
+        partition: at.partition,
+        leader_epoch: None,
+        batch: record::batch_of(&[Message { key, subject: None, headers, body }], call.now().wall_ms as i64),
+        has_keys,
+        origin: ORIGIN,
+        feeds_queues: true,
+        needs_sync: true,
+        transaction: None,
+    };
+    let Reply::Published(published) = owner.ask(at.shard, overload::publish(publish, topic.settings())).await else {
+        return Err(Refusal::unexpected());
+    };
+    Ok(Response::json(202, &json!({ "count": 1, "partition": index, "offset": published?.base_offset.0 })))
+}
