@@ -41,6 +41,8 @@ pub const PARTITIONS_MAX: usize = 1_024;
 pub const DEAD_BYTES_MAX: u64 = 1 << 30;
 /// The bound of a webhook's URL, and of each sealed text.
 pub const TEXT_BYTES_MAX: usize = 16 * 1024;
+/// The bound of each part of a webhook's OAuth client.
+pub const OAUTH_BYTES_MAX: usize = 4 * 1024;
 pub const IN_FLIGHT_MAX: u32 = 256;
 pub const TIMEOUT_MS_MAX: u64 = 5 * 60 * 1_000;
 
@@ -105,7 +107,7 @@ pub enum TransformText {
     Template { paths: Vec<(String, String)>, template: String },
 }
 
-/// Posts the records of its queue to a URL. The secrets are apart, in [`Secrets`].
+/// Posts the records of its queue to a URL. The signing secrets and the headers are apart, in [`Secrets`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
     pub name: String,
@@ -131,6 +133,19 @@ pub struct Webhook {
     /// The lowercase names of the record's headers that a request gets too. Needs format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forwarded_headers: Vec<String>,
+    /// Each request carries an access token of this client. Needs format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<Box<OAuthClient>>,
+}
+
+/// The client credentials of OAuth 2.0.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct OAuthClient {
+    pub token_url: String,
+    pub id: String,
+    pub scopes: Vec<String>,
+    /// Opens under [`Secrets::OAUTH`]. `None` in a status, and in a change that keeps the stored secret.
+    pub secret: Option<Sealed>,
 }
 
 /// The content mode of CloudEvents' HTTP binding.
@@ -344,12 +359,13 @@ impl Webhook {
             queue_bytes_max: 1 << 30,
             attempts_max: None,
             forwarded_headers: Vec::new(),
+            oauth: None,
         }
     }
 
     /// True if the webhook uses a setting that a node of format 4 does not know.
     pub fn needs_format_5(&self) -> bool {
-        self.attempts_max.is_some() || !self.forwarded_headers.is_empty()
+        self.attempts_max.is_some() || !self.forwarded_headers.is_empty() || self.oauth.is_some()
     }
 
     /// The settings of `webhook.NAME`.
@@ -380,6 +396,7 @@ impl Webhook {
     /// The first setting that is out of its range.
     pub fn check(&self) -> Result<(), String> {
         check_name(&self.name)?;
+        self.oauth.as_deref().map_or(Ok(()), OAuthClient::check)?;
         let ranges = [
             ("the length of the URL", self.url.len() as u64, TEXT_BYTES_MAX as u64),
             ("the number of requests in flight", self.in_flight_max.into(), IN_FLIGHT_MAX.into()),
@@ -396,11 +413,29 @@ impl Webhook {
     }
 }
 
+impl OAuthClient {
+    /// Source: RFC 6749, section 3.3.
+    fn check(&self) -> Result<(), String> {
+        let is_scope_byte = |byte: u8| byte.is_ascii_graphic() && !b"\"\\".contains(&byte);
+        if !self.scopes.iter().all(|scope| !scope.is_empty() && scope.bytes().all(is_scope_byte)) {
+            return Err("an OAuth scope is a word without spaces and quotes".to_owned());
+        }
+        let lengths = [self.token_url.len(), self.id.len(), 1 + self.scopes.join(" ").len()];
+        if !lengths.iter().all(|length| (1..=OAUTH_BYTES_MAX).contains(length)) {
+            return Err(format!(
+                "OAuth needs a token URL and a client id; they and the scopes fit {OAUTH_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(())
+    }
+}
+
 /// The fields of format 5 are an [`extension`] before `reply_topic`, so a webhook without them keeps its former bytes.
 impl BorshSerialize for Webhook {
     fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
         BorshSerialize::serialize(&(&self.name, &self.url, self.mode, self.is_ordered), writer)?;
-        extension::write(self.needs_format_5().then_some((self.attempts_max, &self.forwarded_headers)), writer)?;
+        let added = (self.attempts_max, &self.forwarded_headers, &self.oauth);
+        extension::write(self.needs_format_5().then_some(added), writer)?;
         let limits = (self.rate_max, self.in_flight_max, self.timeout_ms, self.age_ms_max, self.queue_bytes_max);
         BorshSerialize::serialize(&(&self.reply_topic, limits), writer)
     }
@@ -409,8 +444,9 @@ impl BorshSerialize for Webhook {
 impl BorshDeserialize for Webhook {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Webhook> {
         let (name, url, mode, is_ordered) = BorshDeserialize::deserialize_reader(reader)?;
-        let (added, reply_topic) = extension::read::<(Option<u32>, Vec<String>), String>(reader)?;
-        let (attempts_max, forwarded_headers) = added.unwrap_or_default();
+        let (added, reply_topic) =
+            extension::read::<(Option<u32>, Vec<String>, Option<Box<OAuthClient>>), String>(reader)?;
+        let (attempts_max, forwarded_headers, oauth) = added.unwrap_or_default();
         let (rate_max, in_flight_max, timeout_ms, age_ms_max, queue_bytes_max) =
             BorshDeserialize::deserialize_reader(reader)?;
         Ok(Webhook {
@@ -426,6 +462,7 @@ impl BorshDeserialize for Webhook {
             queue_bytes_max,
             attempts_max,
             forwarded_headers,
+            oauth,
         })
     }
 }
@@ -434,6 +471,7 @@ impl Secrets {
     /// The purposes for which the master key seals.
     pub const SIGNING: &str = "webhook secret";
     pub const HEADER: &str = "webhook header";
+    pub const OAUTH: &str = "webhook client secret";
 }
 
 impl fmt::Debug for Sealed {

@@ -67,6 +67,32 @@ pub static ACTIONS: &[Action] = &[
         ..SAVE
     },
     Action {
+        id: "set-webhook-oauth",
+        title: ("OAuth", "OAuth"),
+        effect: (
+            "Each request carries an access token of this client. An empty form ends OAuth.",
+            "每个请求都会带上该客户端的访问令牌，全部留空则停用 OAuth。",
+        ),
+        fields: &[
+            Field::text("token_url", ("Token URL", "令牌地址")).example("https://example.com/oauth/token"),
+            Field::text("client", ("Client id", "客户端 ID")),
+            Field::new("secret", ("Client secret", "客户端密钥"), Control::Password),
+            Field::text("scopes", ("Scopes", "权限范围")).example("read,write"),
+        ],
+        body: |it| {
+            let scopes = Vec::from_iter(it.get("scopes").split([',', ' ']).filter(|name| !name.is_empty()));
+            Ok(json!({
+                "oauth_token_url": it.get("token_url").trim(), "oauth_client_id": it.get("client"),
+                "oauth_client_secret": it.optional("secret"), "oauth_scopes": scopes,
+            }))
+        },
+        command: |it| {
+            let client = "--oauth-token-url={token_url} --oauth-client-id={client} --oauth-scopes={scopes}";
+            it.optional("token_url").and(it.line(&format!("webhook create {{name}} {client} --namespace={{ns}}")))
+        },
+        ..SAVE
+    },
+    Action {
         id: "test-webhook",
         title: ("Send a test event", "发送测试事件"),
         effect: (

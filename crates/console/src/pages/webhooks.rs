@@ -68,7 +68,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let buttons = html! {
         (button(view, "delete-webhook", &this)) (button(view, "set-webhook-owner", &this))
         @if it.dead_letters > 0 { (button(view, "redrive", &letters)) }
-        (button(view, "rotate-webhook", &this)) (change(view, &it))
+        (button(view, "rotate-webhook", &this)) (oauth(view, &it)) (change(view, &it))
         @if matches!(it.state, DeliveryState::Paused | DeliveryState::Stopped) {
             (primary(view, "resume-webhook", &this))
         } @else { (button(view, "pause-webhook", &this)) (primary(view, "test-webhook", &this)) }
@@ -96,6 +96,17 @@ fn change(view: &View, it: &Webhook) -> Markup {
         ("reply", reply_topic),
     ];
     button(view, "change-webhook", &fields)
+}
+
+fn oauth(view: &View, it: &Webhook) -> Markup {
+    let scopes = it.oauth_scopes.join(",");
+    let token_url = it.oauth_token_url.as_deref().unwrap_or_default();
+    let client = it.oauth_client_id.as_deref().unwrap_or_default();
+    button(
+        view,
+        "set-webhook-oauth",
+        &[("name", &it.name), ("token_url", token_url), ("client", client), ("scopes", &scopes)],
+    )
 }
 
 fn mode(it: &Webhook) -> &'static str {
@@ -165,6 +176,8 @@ fn settings(view: &View, it: &Webhook) -> Markup {
         (("Content mode", "内容模式"), parts::badge(mode(it))),
         (("Further headers", "附加请求头"), text::names(&it.headers)),
         (("Forwarded headers", "转发的消息头"), text::names(&it.forwarded_headers)),
+        (("OAuth token URL", "OAuth 令牌地址"), text::maybe(it.oauth_token_url.as_deref(), text::code)),
+        (("OAuth client", "OAuth 客户端"), text::maybe(it.oauth_client_id.as_deref(), text::name)),
         (("In order by key", "按键保序"), parts::yes_no(view, it.ordered)),
         (("Requests in a second", "每秒请求数"), it.rate_max.map_or_else(unlimited, text::count)),
         (("Requests in flight", "并发请求数"), text::count(it.in_flight_max)),

@@ -11,7 +11,7 @@ use super::queries::not_found;
 use super::store::{Body, Definition, Entry, Id, Run, cursors_key, pair_bytes};
 use super::{Call, Decided, Events, cut};
 use crate::definitions::{Cause, Destination, Kind, Owner, PARTITIONS_MAX, PER_NAMESPACE_MAX, Pause, Secrets};
-use crate::definitions::{TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, check_name};
+use crate::definitions::{OAuthClient, TARGETS_MAX, TRIGGERS_PER_TOPIC_MAX, Trigger, Webhook, check_name};
 use crate::group::Grouping;
 use crate::pattern::Pattern;
 use crate::requests::{Delete, EventsError, Position, Purge, PutTrigger, PutWebhook, Replay, Request, Resume, Rotate};
@@ -88,6 +88,17 @@ fn check_trigger(trigger: &Trigger) -> Result<(), String> {
     Ok(())
 }
 
+/// Fills in the stored client secret. Another address or scope needs the secret again: otherwise a user who never knew
+/// the secret could collect it, or its tokens, at an endpoint of the user's own.
+fn keep_client_secret(webhook: &mut Webhook, old: Option<&Webhook>) -> Result<(), EventsError> {
+    let Some(client) = webhook.oauth.as_deref_mut().filter(|client| client.secret.is_none()) else { return Ok(()) };
+    let stored = old.filter(|old| old.url == webhook.url).and_then(|old| old.oauth.as_deref());
+    let stored = stored.filter(|stored| *client == OAuthClient { secret: None, ..(*stored).clone() });
+    let text = "a new URL, token URL, client id or scope needs the OAuth client secret";
+    client.secret.clone_from(&stored.ok_or_else(|| EventsError::Invalid(text.to_owned()))?.secret);
+    Ok(())
+}
+
 /// The topics that get a trigger's copies. A topic also gets the records of the exchange and the queue of its name.
 fn fed_topics(trigger: &Trigger) -> impl Iterator<Item = String> {
     trigger.targets.iter().map(|target| target.to.queue().unwrap_or_else(|| target.to.name().to_owned()))
@@ -122,7 +133,7 @@ impl Events {
     }
 
     pub(super) fn put_webhook(&mut self, call: &Call, request: PutWebhook) -> Decided {
-        let PutWebhook { webhook, secret, replaces_secret, headers, may_change } = request;
+        let PutWebhook { mut webhook, secret, replaces_secret, headers, may_change } = request;
         let id = Id { namespace: call.ctx.namespace, kind: Kind::Webhook, name: webhook.name.clone() };
         let before = self.admit(call, &id, may_change)?;
         webhook.check().map_err(EventsError::Invalid)?;
@@ -144,6 +155,10 @@ impl Events {
         if let Some(headers) = headers {
             (secrets.headers, secrets.headers_giver) = (headers, Owner::of(&call.ctx).user);
         }
+        if webhook.oauth.is_some() && secrets.headers.iter().any(|(name, _)| name == "authorization") {
+            return Err(EventsError::Invalid("OAuth sets the header authorization, so remove that header".to_owned()));
+        }
+        keep_client_secret(&mut webhook, before.as_ref().and_then(Definition::webhook).map(|(old, _)| old))?;
         self.begin_saving(call, id, before, Body::Webhook(webhook, secrets))
     }
 

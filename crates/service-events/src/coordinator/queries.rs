@@ -6,7 +6,7 @@
 
 use super::store::{Entry, Id};
 use super::{Call, Decided, Events, cut};
-use crate::definitions::Kind;
+use crate::definitions::{Kind, OAuthClient, Webhook};
 use crate::requests::{ATTEMPTS_MAX, Attempt, DescribeTrigger, DescribeWebhook, EventsError, ListTriggers};
 use crate::requests::{DefinitionStatus, ListWebhooks, Offsets, Page, Report, TriggerStatus, WebhookStatus};
 use borsh::BorshSerialize;
@@ -44,8 +44,9 @@ pub(super) fn status(entry: &Entry) -> DefinitionStatus {
 fn webhook_status(call: &Call, entry: &Entry, attempts_max: usize) -> Option<WebhookStatus> {
     let (webhook, secrets) = entry.definition.webhook()?;
     let until_ms = secrets.previous.as_ref().map(|(_, until_ms)| *until_ms);
+    let oauth = webhook.oauth.clone().map(|client| Box::new(OAuthClient { secret: None, ..*client }));
     Some(WebhookStatus {
-        webhook: webhook.clone(),
+        webhook: Webhook { oauth, ..webhook.clone() },
         status: status(entry),
         header_names: secrets.headers.iter().map(|(name, _)| name.clone()).collect(),
         previous_secret_until_ms: until_ms.filter(|until_ms| *until_ms > call.now.wall_ms),

@@ -4,7 +4,8 @@
 //! Owns: the order of these steps. Invariant: a record is acknowledged only after its reply events are durable.
 
 use super::endpoint::{Death, Endpoint, EventMeta};
-use super::output::{DeadLetter, pause};
+use super::oauth::Grant;
+use super::output::{DeadLetter, UNTRIED, pause};
 use super::pace;
 use super::state::{ATTEMPT_ENDED, Call, State};
 use super::verdict::{self, DeliveryResult};
@@ -37,10 +38,25 @@ struct Answered {
 /// Judges the response, stores its reply events, resolves the record, and reports the attempt.
 pub async fn finish(task: Task, state: Shared<State>, id: CallId, call: Call, outcome: Outcome) {
     let now = task.now();
-    let status = outcome.as_ref().ok().map(|response| response.status);
+    let status = outcome.as_ref().ok().map(|response| response.status).filter(|_| !call.is_for_token);
+    let mut token_failure = None;
+    if let Some(tokens) = call.endpoint.tokens.clone() {
+        if call.is_for_token {
+            tokens.lock().is_fetching = false;
+            match Grant::of(&outcome) {
+                Ok(grant) => {
+                    give_back(&task, &mut state.lock(), id, &call);
+                    return tokens.lock().keep(grant, call.started, now, call.charge);
+                }
+                Err(why) => token_failure = Some(DeliveryResult::failed(format!("no OAuth token: {why}"))),
+            }
+        } else if status == Some(401) {
+            tokens.lock().reject(call.started);
+        }
+    }
     let took_us = now.mono_us - call.started.mono_us;
     let mut answered = Answered { task, call, status, took_us, reply_count: 0 };
-    let verdict = match (DeliveryResult::of(&outcome, now.wall_ms), outcome) {
+    let verdict = match (token_failure.unwrap_or_else(|| DeliveryResult::of(&outcome, now.wall_ms)), outcome) {
         (DeliveryResult::Delivered, Ok(response)) => match answered.publish_replies(&state, response) {
             Ok(publishes) => await_publishes(publishes).await,
             Err(verdict) => verdict,
@@ -52,6 +68,15 @@ pub async fn finish(task: Task, state: Shared<State>, id: CallId, call: Call, ou
     answered.update_hook(&verdict, &mut state.random);
     let (outcome, error) = answered.resolve(state, verdict);
     answered.report(state, outcome, error);
+}
+
+/// Ends a successful token request. Its record has had no attempt, and returns with the next poll.
+fn give_back(task: &Task, state: &mut State, id: CallId, call: &Call) {
+    state.calls.remove(id, call);
+    state.out.resolve(call.endpoint.namespace, call.receipt, UNTRIED);
+    let mut hook = call.hook.lock();
+    hook.open_count -= 1;
+    task.wake_task(hook.task, ATTEMPT_ENDED);
 }
 
 /// Waits for all publishes. The first one that has failed decides.

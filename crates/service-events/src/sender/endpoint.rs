@@ -8,6 +8,7 @@
 //!   forwards. No other header of a record leaves the broker, and no value has a control character.
 //! - A record keeps its id through retries, restarts and redrives. Records with the same id have the same content.
 
+use super::oauth::Tokens;
 use crate::definitions::{Kind, Mode, Owner, Sealed, Secrets, Webhook};
 use crate::encoding::CONTENT_ENCODING;
 use crate::event::REPLY;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use contract::cloud_event::TRACE_HEADERS;
 use contract::service::{ANSWER_BYTES_MAX, HttpRequest, Unseal};
+use contract::tasks::Shared;
 use kernel::Ctx;
 use kernel::api::lease::{DeadLetters, HeaderValue, Leased};
 use kernel::auth::Access;
@@ -45,6 +47,8 @@ pub struct Endpoint {
     pub owner: Owner,
     pub revision: u64,
     pub queue: Arc<str>,
+    /// For a webhook with OAuth. A new revision thus never sends the token of an old one.
+    pub tokens: Option<Shared<Tokens>>,
     url: Arc<str>,
     key: Key,
     /// With the wall-clock time at which the key stops signing.
@@ -78,7 +82,12 @@ impl Endpoint {
         let ActiveWebhook { webhook, secrets, owner, revision } = active;
         let key = |sealed: &Sealed| Key::parse(&unseal(Secrets::SIGNING, &sealed.0)?);
         let header = |(name, value): &(String, Sealed)| Some((name.clone(), unseal(Secrets::HEADER, &value.0)?));
+        let tokens = match &webhook.oauth {
+            Some(client) => Some(Shared::new(Tokens::open(client, webhook.timeout_ms, unseal)?)),
+            None => None,
+        };
         Some(Endpoint {
+            tokens,
             namespace,
             webhook: webhook.clone(),
             owner: owner.clone(),

@@ -193,6 +193,9 @@ impl Hook {
         }
         while hook.open_count < hook.pace.window(webhook) {
             let first = self.prefetched.front_mut()?;
+            if self.endpoint.tokens.as_ref().is_some_and(|tokens| tokens.lock().is_fetching) {
+                return None;
+            }
             if now.mono_us < hook.pace.start_us() {
                 return Some(hook.pace.start_us());
             }
@@ -222,10 +225,11 @@ impl Hook {
         let Some((meta, event)) = endpoint.read(&leased) else {
             return self.give_up(now, &leased, "the stored record is malformed", out);
         };
-        let request = match endpoint.request(&meta.id, &event, now.wall_ms) {
+        let mut request = match endpoint.request(&meta.id, &event, now.wall_ms) {
             Ok(request) => request,
             Err(violation) => return self.give_up(now, &leased, &violation, out),
         };
+        let is_for_token = endpoint.tokens.as_ref().is_some_and(|it| it.lock().authorize_or_fetch(now, &mut request));
         // Structured mode may have enlarged the body.
         charge.resize(request.body.len() + REQUEST_BYTES + request.answer_bytes_max);
         if planted(Bug::AckedBeforeAnswer) {
@@ -242,7 +246,8 @@ impl Hook {
             number: leased.deliveries,
             started: now,
             is_probe: hook.pace.is_probing(),
-            _charge: charge,
+            is_for_token,
+            charge,
         };
         out.requests.push_back((calls.add(call, slot), request));
     }

@@ -19,6 +19,7 @@
 mod attempt;
 mod endpoint;
 mod hook;
+mod oauth;
 mod output;
 mod pace;
 mod state;

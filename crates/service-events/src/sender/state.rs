@@ -64,7 +64,9 @@ pub struct Call {
     pub deadline_ms: u64,
     pub started: Now,
     pub is_probe: bool,
-    pub _charge: Charge,
+    /// The request asks for an access token, and does not carry the record (`oauth.rs`).
+    pub is_for_token: bool,
+    pub charge: Charge,
 }
 
 /// The calls of all webhooks.

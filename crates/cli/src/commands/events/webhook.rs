@@ -46,7 +46,7 @@ const ATTEMPT_COLUMNS: &[Shown] = &[
 #[derive(Subcommand, Debug)]
 pub enum WebhookCommand {
     /// Create a webhook and print its secret, or change the given parts
-    Create(Create),
+    Create(Box<Create>),
     /// List the webhooks with their backlogs
     List(InNamespace),
     /// Show a webhook's settings and figures
@@ -110,6 +110,15 @@ pub struct Create {
     /// The record's headers that a request gets too, with commas; '' forwards none
     #[arg(long, value_name = "NAMES")]
     forward_headers: Option<String>,
+    /// Send an OAuth access token from this address; '' ends OAuth
+    #[arg(long, value_name = "URL")]
+    oauth_token_url: Option<String>,
+    /// The OAuth client, whose secret is the last line of standard input
+    #[arg(long, value_name = "ID")]
+    oauth_client_id: Option<String>,
+    /// The OAuth scopes, with commas
+    #[arg(long, value_name = "NAMES")]
+    oauth_scopes: Option<String>,
     /// The limit of the waiting events [default: 1GiB]
     #[arg(long = "max-size", value_name = "SIZE", value_parser = read_size)]
     queue_bytes_max: Option<u64>,
@@ -181,14 +190,15 @@ impl Create {
         for name in &self.headers {
             headers.insert(name.clone(), read_line(&format!("Value of {}", plain(name)))?.into());
         }
-        let forwarded =
-            self.forward_headers.as_deref().map(|names| names.split([',', ' ']).filter(|it| !it.is_empty()));
+        let client_secret = self.oauth_client_id.as_ref().map(|_| read_line("OAuth client secret")).transpose()?;
         let body = json!({
             "url": url, "secret": secret, "headers": (self.no_headers || !headers.is_empty()).then_some(headers),
             "mode": self.mode, "ordered": self.ordered, "reply_topic": self.reply_topic, "rate_max": self.rate,
             "in_flight_max": self.in_flight, "timeout_ms": self.timeout_ms, "age_ms_max": self.age_ms_max,
             "queue_bytes_max": self.queue_bytes_max, "attempts_max": self.attempts_max,
-            "forwarded_headers": forwarded.map(Vec::from_iter),
+            "forwarded_headers": self.forward_headers.as_deref().map(words),
+            "oauth_token_url": self.oauth_token_url, "oauth_client_id": self.oauth_client_id,
+            "oauth_client_secret": client_secret, "oauth_scopes": self.oauth_scopes.as_deref().map(words),
         });
         let saved = self.it.call(KIND, "PUT", "", Some(body))?;
         report(&self.it, if saved["created"] == true { "created" } else { "changed" }, &saved)
@@ -197,6 +207,10 @@ impl Create {
 
 pub(super) fn read_line(prompt: &str) -> Result<String, CommandError> {
     read_secret(prompt)?.ok_or_else(|| CommandError::usage(format!("standard input lacks a line: {prompt}")))
+}
+
+fn words(list: &str) -> Vec<&str> {
+    list.split([',', ' ']).filter(|word| !word.is_empty()).collect()
 }
 
 fn read_header_name(text: &str) -> Result<String, &'static str> {
@@ -279,6 +293,9 @@ fn show(api: &Api, webhook: &Webhook) -> Result<(), CommandError> {
         ("url", webhook.url.clone()),
         ("headers", webhook.headers.join(", ")),
         ("forwards", webhook.forwarded_headers.join(", ")),
+        ("OAuth token URL", webhook.oauth_token_url.clone().unwrap_or_default()),
+        ("OAuth client", webhook.oauth_client_id.clone().unwrap_or_default()),
+        ("OAuth scopes", webhook.oauth_scopes.join(", ")),
         ("mode", json!(webhook.mode).as_str().unwrap_or_default().to_owned()),
         ("order", if webhook.ordered { "by key" } else { "none" }.to_owned()),
         ("reply topic", webhook.reply_topic.clone().unwrap_or_default()),

@@ -46,9 +46,10 @@ pub static WEBHOOKS: Section = Section {
                 "paused": false, "header_names": [], "mode": "binary", "ordered": false, "reply_topic": "",
                 "rate_max": 0, "in_flight_max": in_flight_max, "timeout_ms": timeout_ms, "age_ms_max": age_ms_max,
                 "queue_bytes_max": queue_bytes_max, "attempts_max": 0, "forwarded_headers": [],
+                "oauth_token_url": "", "oauth_client_id": "", "oauth_scopes": [],
             })
         },
-        secrets: &["secret", "headers", "full_url"],
+        secrets: &["secret", "headers", "full_url", "oauth_client_secret"],
         ..Shape::NAMED
     },
     check: |it| match rows::shown_url(it.text("url")) {
@@ -220,6 +221,10 @@ async fn put_webhook(object: &Object) -> Result<Option<&'static str>> {
             return Err(AdminError::invalid("the secret headers do not fit header_names"));
         }
         webhook.headers = Some(headers);
+    }
+    let is_moved = ["url", "oauth_token_url", "oauth_client_id", "oauth_scopes"].iter().any(|it| object.differs(it));
+    if is_moved && !object.text("oauth_token_url").is_empty() {
+        webhook.oauth_client_secret = Some(object.required_secret("oauth_client_secret")?);
     }
     if object.is_new() {
         webhook.secret = object.secret("secret")?;

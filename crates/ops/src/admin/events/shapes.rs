@@ -252,6 +252,14 @@ pub struct NewWebhook {
     pub attempts_max: Option<u32>,
     /// The names of up to 16 headers of the record that a request gets too. The names replace all earlier ones.
     pub forwarded_headers: Option<Vec<String>>,
+    /// Each request carries an access token from this address. Answers show the address. The empty text ends OAuth.
+    pub oauth_token_url: Option<String>,
+    /// The client id for the token request.
+    pub oauth_client_id: Option<String>,
+    /// The client secret. Each change of `url` or of another field of OAuth needs this field again.
+    pub oauth_client_secret: Option<String>,
+    /// The scopes for the token request. They replace all earlier ones.
+    pub oauth_scopes: Option<Vec<String>>,
 }
 
 /// The result of saving a webhook, or of a rotation.
@@ -303,6 +311,13 @@ pub struct Webhook {
     /// The names of the record's headers that a request gets too.
     #[serde(default)]
     pub forwarded_headers: Vec<String>,
+    /// The address from which the webhook gets its access tokens; null without OAuth.
+    pub oauth_token_url: Option<String>,
+    /// The client id for the token request. No answer shows the client secret.
+    pub oauth_client_id: Option<String>,
+    /// The scopes for the token request.
+    #[serde(default)]
+    pub oauth_scopes: Vec<String>,
     /// The previous secret signs too until this time, in milliseconds since 1970.
     pub previous_secret_until_ms: Option<u64>,
     /// The state.

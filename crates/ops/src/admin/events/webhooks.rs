@@ -19,7 +19,7 @@ use kernel::{Command, Reply};
 use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE};
 use model::format::Format;
 use model::{base64, batch};
-use service_events::definitions::{self, Kind, Mode, Sealed, Secrets};
+use service_events::definitions::{self, Kind, Mode, OAUTH_BYTES_MAX, OAuthClient, Sealed, Secrets};
 use service_events::requests::{DescribeWebhook, PutWebhook, Rotate};
 use service_events::signature;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,11 +64,14 @@ impl Admin {
         let old = optional(ask(&scope, DescribeWebhook(name.to_owned())).await)?.map(|status| status.webhook);
         let may_change = old.is_some();
         let replaces_secret = new.secret.is_some();
-        let webhook = merged(name, old, &new)?;
+        let mut webhook = merged(name, old, &new)?;
         let outlet = self.host.outlet();
         webhook.check().map_err(AdminError::invalid)?;
         if webhook.needs_format_5() {
-            self.require_format(Format::V5, "a webhook with a greatest number of attempts or with forwarded headers")?;
+            self.require_format(
+                Format::V5,
+                "a webhook with a greatest number of attempts, forwarded headers or OAuth",
+            )?;
         }
         let host = outlet.host_of(&webhook.url).map_err(AdminError::invalid)?;
         if new.url.is_some() {
@@ -76,6 +79,9 @@ impl Admin {
                 .judge(&webhook.url)
                 .await
                 .map_err(|why| AdminError::invalid(format!("the url is refused: {why}")))?;
+        }
+        if let Some((client, secret)) = webhook.oauth.as_mut().zip(new.oauth_client_secret) {
+            client.secret = Some(self.seal_client_secret(&client.token_url, &secret).await?);
         }
         let headers = new.headers.map(|headers| self.seal_headers(headers)).transpose()?;
         let (secret, made) = self.seal_secret(new.secret)?;
@@ -135,6 +141,19 @@ impl Admin {
         Ok((Sealed(self.host.outlet().seal(Secrets::SIGNING, &secret)?), is_made.then_some(secret)))
     }
 
+    /// Every new token URL comes with the secret, so the guard judges that URL here.
+    async fn seal_client_secret(&self, token_url: &str, secret: &str) -> Result<Sealed> {
+        if !(1..=OAUTH_BYTES_MAX).contains(&secret.len()) {
+            return Err(AdminError::invalid(format!("an OAuth client secret has 1 to {OAUTH_BYTES_MAX} bytes")));
+        }
+        if rows::shown_url(token_url).contains("…@") {
+            return Err(AdminError::invalid("the token URL is no secret, so it takes no user and password"));
+        }
+        let outlet = self.host.outlet();
+        outlet.judge(token_url).await.map_err(|why| AdminError::invalid(format!("the token URL is refused: {why}")))?;
+        outlet.seal(Secrets::OAUTH, secret).map(Sealed)
+    }
+
     fn seal_headers(&self, headers: BTreeMap<String, String>) -> Result<Vec<(String, Sealed)>> {
         if headers.len() > HEADERS_MAX {
             return Err(AdminError::invalid(format!("a webhook has at most {HEADERS_MAX} headers")));
@@ -172,7 +191,23 @@ fn merged(name: &str, old: Option<definitions::Webhook>, new: &NewWebhook) -> Re
         queue_bytes_max: new.queue_bytes_max.unwrap_or(old.queue_bytes_max),
         attempts_max: new.attempts_max.or(old.attempts_max).filter(|count| *count > 0),
         forwarded_headers: new.forwarded_headers.as_deref().map_or(Ok(old.forwarded_headers), forwarded_names)?,
+        oauth: merged_client(old.oauth.map(|client| *client), new)?.map(Box::new),
     })
+}
+
+fn merged_client(old: Option<OAuthClient>, new: &NewWebhook) -> Result<Option<OAuthClient>> {
+    let (token_url, id, scopes) = old.map(|old| (old.token_url, old.id, old.scopes)).unwrap_or_default();
+    let token_url = new.oauth_token_url.clone().unwrap_or(token_url);
+    if token_url.is_empty() {
+        let has_scopes = new.oauth_scopes.as_ref().is_some_and(|scopes| !scopes.is_empty());
+        if has_scopes || [&new.oauth_client_id, &new.oauth_client_secret].into_iter().flatten().any(|it| !it.is_empty())
+        {
+            return Err(AdminError::invalid("OAuth needs a token URL"));
+        }
+        return Ok(None);
+    }
+    let id = new.oauth_client_id.clone().unwrap_or(id);
+    Ok(Some(OAuthClient { token_url, id, scopes: new.oauth_scopes.clone().unwrap_or(scopes), secret: None }))
 }
 
 /// The names in lowercase, sorted, and each name once.

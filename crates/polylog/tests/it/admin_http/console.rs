@@ -396,6 +396,9 @@ fn every_form_of_a_single_node_reaches_its_operation() {
         set-trigger-owner?name=g | user=guest | triggers | Running
         delete-trigger?name=g | confirm=g | triggers | No triggers yet
         delete-webhook?name=w | confirm=w | webhooks | No webhooks yet
+        create-webhook | name=o&url=https://1.2.3.4/in | webhooks | name=o
+        set-webhook-oauth?name=o | token_url=https://1.2.3.4/t&client=me&secret=s | webhook?name=o&tab=settings | >me<
+        set-webhook-oauth?name=o | token_url=&client= | webhook?name=o&tab=settings | !>me<
         create-schedule | name=s&expression=0+0+29+2+*&zone=Asia/Tokyo&target=topic:t | schedule?name=s | Asia/Tokyo
         change-schedule?name=s | expression=0+1+29+2+*&target=topic:t | schedules | 0 1 29 2 *
         pause-schedule?name=s | reason=later | schedule?name=s | later

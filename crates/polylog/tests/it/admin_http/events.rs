@@ -71,6 +71,58 @@ fn a_user_without_a_tag_mends_a_webhook_and_no_secret_shows() {
 }
 
 #[test]
+fn a_webhook_keeps_its_oauth_token_until_a_401_and_says_why_it_gets_none() {
+    let dir = TestDir::new();
+    let mut broker = Broker { node: Node::start_with(&dir.data(), &ENV), dir };
+    broker.add_user("ann", "sales", OWN);
+    let issued = Arc::new(AtomicU16::new(0));
+    let oldest_valid = Arc::new(AtomicU16::new(1));
+    let [counter, oldest] = [issued.clone(), oldest_valid.clone()];
+    let endpoint = wire::serve(move |Message { head, body }| {
+        let credentials = format!("authorization: Basic {}\r\n", base64::write(b"shop:hidden-%3A%2B"));
+        Some(if !head.starts_with("POST /token ") {
+            let is_valid =
+                head.contains(&format!("authorization: Bearer hidden-{}\r\n", oldest.load(Ordering::SeqCst)));
+            Message::response(if is_valid { 204 } else { 401 }, "")
+        } else if head.contains(&credentials) && body == b"grant_type=client_credentials&scope=a%20b" {
+            let token = format!("hidden-{}", counter.fetch_add(1, Ordering::SeqCst) + 1);
+            Message::response(200, &json!({ "access_token": token, "token_type": "Bearer" }).to_string())
+        } else {
+            Message::response(400, r#"{"error":"invalid_client","error_description":"hidden-wrong"}"#)
+        })
+    });
+    let new = json!({
+        "url": format!("http://{endpoint}/in"), "oauth_token_url": format!("http://{endpoint}/token"),
+        "oauth_client_id": "shop", "oauth_client_secret": "hidden-:+", "oauth_scopes": ["a", "b"], "in_flight_max": 4,
+    });
+    broker.ok_as("ann", &format!("PUT /v1/webhooks/ann {new}"));
+    broker.ok_as("ann", r#"PUT /v1/webhooks/ann {"attempts_max":1}"#);
+    for change in [r#"{"url":"http://127.0.0.1:1/"}"#, r#"{"oauth_scopes":[]}"#, r#"{"headers":{"Authorization":"x"}}"#]
+    {
+        assert_eq!(broker.status("ann", &format!("PUT /v1/webhooks/ann {change}")), 400, "{change}");
+    }
+    broker.node.kill();
+    broker.node = Node::start_with(&broker.dir.data(), &ENV);
+
+    let send = |count: usize, field: &str, total: u64| {
+        (0..count).for_each(|_| drop(broker.ok_as("ann", "POST /v1/webhooks/ann/test")));
+        until(|| broker.ok("GET /v1/webhooks/ann")[field] == total);
+        issued.load(Ordering::SeqCst)
+    };
+    assert_eq!(send(5, "delivered", 5), 1);
+    oldest_valid.store(2, Ordering::SeqCst);
+    assert_eq!((send(1, "failed", 1), send(2, "delivered", 7)), (1, 2));
+    broker.ok_as("ann", r#"PUT /v1/webhooks/ann {"oauth_client_secret":"hidden-wrong"}"#);
+    let error = "no OAuth token: the token endpoint answered 400 (invalid_client)";
+    until(|| {
+        broker.ok("POST /v1/webhooks/ann/test");
+        broker.ok("GET /v1/webhooks/ann")["last_attempt"]["error"].as_str().is_some_and(|it| it.starts_with(error))
+    });
+    let shown = json!([broker.node.log(), broker.ok("GET /v1/webhooks"), broker.ok("GET /v1/webhooks/ann/attempts")]);
+    assert!(!shown.to_string().contains("hidden-"), "{shown}");
+}
+
+#[test]
 fn a_webhook_without_its_queue_shows_as_stopped_until_a_user_saves_the_webhook() {
     let dir = TestDir::new();
     let broker = Broker { node: Node::start_with(&dir.data(), &ENV), dir };

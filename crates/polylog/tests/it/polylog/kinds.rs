@@ -23,7 +23,8 @@ const ANN: &str = r#""user":"ann""#;
 const OWNED: &str = r#""owner":"ann""#;
 const SECRETS: &str = r#"{
     "users/ann": {"password": "hidden-word"},
-    "webhooks/w": {"full_url": "http://127.0.0.1:1/a-token-hidden-in-here?hidden", "headers": {"a": "hidden"}},
+    "webhooks/w": {"full_url": "http://127.0.0.1:1/a-token-hidden-in-here?hidden", "headers": {"a": "hidden"},
+        "oauth_client_secret": "hidden"},
     "inbound_webhooks/in": {"secret": "hidden"},
     "links/old": {"remote_password": "hidden"},
     "alert_channels/team": {"url": "http://127.0.0.1:1/hidden"}
@@ -106,7 +107,8 @@ fn sample(kind: Kind) -> [&'static str; 4] {
             "queue q",
         ],
         Kind::Webhook => [
-            r#"ann PUT webhooks/w {"url":"http://127.0.0.1:1/a-token-hidden-in-here?hidden","headers":{"a":"hidden"}}"#,
+            r#"ann PUT webhooks/w {"url":"http://127.0.0.1:1/a-token-hidden-in-here?hidden","headers":{"a":"hidden"},
+               "oauth_token_url":"http://127.0.0.1:1/token","oauth_client_id":"c","oauth_client_secret":"hidden"}"#,
             "GET webhooks/w",
             OWNED,
             "webhook w",
