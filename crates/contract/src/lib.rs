@@ -28,6 +28,7 @@ mod request_ids;
 pub mod service;
 mod session;
 pub mod settings;
+pub mod sns;
 pub mod support;
 pub mod tasks;
 pub mod users;

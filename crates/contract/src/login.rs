@@ -10,6 +10,7 @@
 //! EditUser(request) -> Edited
 //! Redrive(request)  -> Redriven
 //! Verify(request)   -> Verified
+//! Sns(request)      -> Sns
 //! ```
 //! Invariants:
 //! - A session has no rights before `Granted` or `Verified`. The node closes a session that submits earlier.
@@ -19,6 +20,7 @@
 
 use crate::inbound::{InboundError, SignedRequest, Verdict};
 use crate::redrives::{RedriveError, RedriveRequest, Redrives};
+use crate::sns::{SnsFailure, SnsReply, SnsRequest};
 use crate::users::{EditError, EditUser};
 use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
@@ -49,6 +51,8 @@ pub enum DriverRequest {
     Redrive(RedriveRequest),
     /// Checks the signature of a request to an inbound webhook. The connection's own identity stays unchanged.
     Verify(Box<SignedRequest>),
+    /// Creates an SNS topic, or manages subscriptions.
+    Sns(Box<SnsRequest>),
 }
 
 /// The evidence that a client offers for its identity.
@@ -154,6 +158,8 @@ pub enum DriverReply {
     Redriven(Redrives),
     /// The only answer to [`DriverRequest::Verify`].
     Verified(Verdict),
+    /// The only answer to [`DriverRequest::Sns`].
+    Sns(SnsReply),
 }
 
 /// The reason why the driver refused a [`DriverRequest`].
@@ -223,6 +229,9 @@ pub fn trust(driver_request: &DriverRequest, ctx: &Ctx, catalog: &Catalog) -> Dr
         DriverRequest::Verify(_) => return DriverReply::Verified(Err(InboundError::Unverified)),
         DriverRequest::Redrive(_) => {
             return DriverReply::Redriven(Err(RedriveError::Unavailable("this driver runs no jobs".to_owned())));
+        }
+        DriverRequest::Sns(_) => {
+            return DriverReply::Sns(Err(SnsFailure::Unavailable("this driver has no administration".to_owned())));
         }
     };
     let name = namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);

@@ -84,7 +84,8 @@ impl Login {
             | DriverReply::Challenge(_)
             | DriverReply::Edited(_)
             | DriverReply::Redriven(_)
-            | DriverReply::Verified(_) => {
+            | DriverReply::Verified(_)
+            | DriverReply::Sns(_) => {
                 return Err("the client must log in with SASL, or with the certificate of a user".to_owned());
             }
             DriverReply::Refused(refusal) => return Err(explain(*refusal)),

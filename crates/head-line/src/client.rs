@@ -185,7 +185,8 @@ impl Client {
                 DriverReply::LoggedIn { expires_at_ms: Some(_), .. }
                 | DriverReply::Edited(_)
                 | DriverReply::Redriven(_)
-                | DriverReply::Verified(_),
+                | DriverReply::Verified(_)
+                | DriverReply::Sns(_),
                 _,
             ) => Err("Unsupported".into()),
             (DriverReply::LoggedIn { message, .. }, verb) => {

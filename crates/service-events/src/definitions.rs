@@ -9,6 +9,7 @@
 use crate::group::MessageGroup;
 use crate::transform::{Transform, TransformError};
 use borsh::{BorshDeserialize, BorshSerialize};
+use contract::sns::Delivery;
 use core::net::IpAddr;
 use kernel::Ctx;
 use kernel::api::extension;
@@ -104,7 +105,12 @@ pub enum Destination {
 pub enum TransformText {
     Constant(String),
     Path(String),
-    Template { paths: Vec<(String, String)>, template: String },
+    Template {
+        paths: Vec<(String, String)>,
+        template: String,
+    },
+    /// The JSON of an SNS subscription's [`Delivery`]. Needs format 5.
+    Sns(String),
 }
 
 /// Posts the records of its queue to a URL. The signing secrets and the headers are apart, in [`Secrets`].
@@ -133,6 +139,9 @@ pub struct Webhook {
     /// The lowercase names of the record's headers that a request gets too. Needs format 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forwarded_headers: Vec<String>,
+    /// Takes the dead letters in place of `webhook.NAME.dead`. Needs format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_queue: Option<String>,
     /// Each request carries an access token of this client. Needs format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oauth: Option<Box<OAuthClient>>,
@@ -266,7 +275,21 @@ impl Trigger {
         if !ctx.allows_topic(&self.topic, Action::Read) {
             return Some(format!("read topic {}", self.topic));
         }
-        self.targets.iter().find_map(|target| target.to.missing_right(ctx))
+        let fallback = self.fallback();
+        self.targets.iter().chain(&fallback).find_map(|target| target.to.missing_right(ctx))
+    }
+
+    /// `None` unless the trigger is an SNS subscription, which has exactly one target.
+    pub fn sns_delivery(&self) -> Option<Delivery> {
+        let [Target { transform: Some(TransformText::Sns(json)), .. }] = &self.targets[..] else { return None };
+        serde_json::from_str(json).ok()
+    }
+
+    /// The queue of a subscription's redrive policy. It gets the copies that the target refuses, and has the index
+    /// behind that target. Only a copy that both refuse becomes the trigger's own dead letter.
+    pub fn fallback(&self) -> Option<Target> {
+        let to = Destination::Queue(self.sns_delivery()?.dead_letter_queue?);
+        Some(Target { to, transform: self.targets[0].transform.clone() })
     }
 }
 
@@ -339,6 +362,7 @@ impl TransformText {
             TransformText::Constant(json) => Transform::constant(json),
             TransformText::Path(path) => Transform::path(path),
             TransformText::Template { paths, template } => Transform::template(paths, template),
+            TransformText::Sns(json) => Transform::sns(json),
         }
     }
 }
@@ -360,12 +384,21 @@ impl Webhook {
             attempts_max: None,
             forwarded_headers: Vec::new(),
             oauth: None,
+            dead_letter_queue: None,
         }
     }
 
     /// True if the webhook uses a setting that a node of format 4 does not know.
     pub fn needs_format_5(&self) -> bool {
-        self.attempts_max.is_some() || !self.forwarded_headers.is_empty() || self.oauth.is_some()
+        self.attempts_max.is_some()
+            || !self.forwarded_headers.is_empty()
+            || self.oauth.is_some()
+            || self.dead_letter_queue.is_some()
+    }
+
+    /// The queue that gets the records which the sender gives up.
+    pub fn dead_queue(&self) -> String {
+        self.dead_letter_queue.clone().unwrap_or_else(|| Kind::Webhook.dead_queue(&self.name))
     }
 
     /// The settings of `webhook.NAME`.
@@ -388,6 +421,10 @@ impl Webhook {
         if !ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Read) {
             return Some(format!("read queue {name}"));
         }
+        let dead = self.dead_letter_queue.clone().map(Destination::Queue);
+        if let Some(closed) = dead.filter(|to| !to.is_writable(ctx)) {
+            return Some(format!("write {closed}"));
+        }
         let closed = self.reply_topic.as_ref().filter(|topic| !ctx.allows_topic(topic, Action::Write));
         closed.map(|topic| format!("write topic {topic}"))
     }
@@ -397,6 +434,9 @@ impl Webhook {
     pub fn check(&self) -> Result<(), String> {
         check_name(&self.name)?;
         self.oauth.as_deref().map_or(Ok(()), OAuthClient::check)?;
+        if self.dead_letter_queue.as_ref().is_some_and(|name| name.starts_with(&Kind::Webhook.queue(""))) {
+            return Err("dead letters in a webhook's queue could go round in a circle".to_owned());
+        }
         let ranges = [
             ("the length of the URL", self.url.len() as u64, TEXT_BYTES_MAX as u64),
             ("the number of requests in flight", self.in_flight_max.into(), IN_FLIGHT_MAX.into()),
@@ -434,7 +474,7 @@ impl OAuthClient {
 impl BorshSerialize for Webhook {
     fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
         BorshSerialize::serialize(&(&self.name, &self.url, self.mode, self.is_ordered), writer)?;
-        let added = (self.attempts_max, &self.forwarded_headers, &self.oauth);
+        let added = (self.attempts_max, &self.forwarded_headers, &self.oauth, &self.dead_letter_queue);
         extension::write(self.needs_format_5().then_some(added), writer)?;
         let limits = (self.rate_max, self.in_flight_max, self.timeout_ms, self.age_ms_max, self.queue_bytes_max);
         BorshSerialize::serialize(&(&self.reply_topic, limits), writer)
@@ -445,8 +485,8 @@ impl BorshDeserialize for Webhook {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Webhook> {
         let (name, url, mode, is_ordered) = BorshDeserialize::deserialize_reader(reader)?;
         let (added, reply_topic) =
-            extension::read::<(Option<u32>, Vec<String>, Option<Box<OAuthClient>>), String>(reader)?;
-        let (attempts_max, forwarded_headers, oauth) = added.unwrap_or_default();
+            extension::read::<(Option<u32>, Vec<String>, Option<Box<OAuthClient>>, Option<String>), String>(reader)?;
+        let (attempts_max, forwarded_headers, oauth, dead_letter_queue) = added.unwrap_or_default();
         let (rate_max, in_flight_max, timeout_ms, age_ms_max, queue_bytes_max) =
             BorshDeserialize::deserialize_reader(reader)?;
         Ok(Webhook {
@@ -463,6 +503,7 @@ impl BorshDeserialize for Webhook {
             attempts_max,
             forwarded_headers,
             oauth,
+            dead_letter_queue,
         })
     }
 }

@@ -7,6 +7,7 @@
 //! - The data is parsed at most once, and only for a pattern that names `data`.
 //! - Patterns and transforms read compressed data inflated. A copy without a transform keeps the compressed bytes.
 
+use crate::aws;
 use crate::encoding::{self, DECODED_BYTES_MAX};
 use crate::fields::{Field, Unreadable};
 use crate::pattern::Undecided;
@@ -58,6 +59,7 @@ pub struct Event<'a> {
     is_unpacked: bool,
     attribute_fields: OnceCell<Field<'a>>,
     header_fields: OnceCell<Field<'a>>,
+    sns_fields: OnceCell<Field<'a>>,
     data_field: OnceCell<Result<Option<Field<'a>>, Undecided>>,
     json: OnceCell<String>,
 }
@@ -87,6 +89,7 @@ impl<'a> Event<'a> {
             record: *record,
             attribute_fields: OnceCell::new(),
             header_fields: OnceCell::new(),
+            sns_fields: OnceCell::new(),
             data_field: OnceCell::new(),
             json: OnceCell::new(),
         }
@@ -108,6 +111,10 @@ impl<'a> Event<'a> {
 
     pub fn cloud_event(&self) -> &CloudEvent<'a> {
         &self.event
+    }
+
+    pub(crate) fn record(&self) -> &Record<'a> {
+        &self.record
     }
 
     pub fn attribute(&self, name: &str) -> Option<&str> {
@@ -192,9 +199,16 @@ impl<'a> Event<'a> {
     }
 
     /// A top-level field: `data`, an attribute, or else `headers` for the record's other headers.
+    /// SNS and EventBridge add fields of their own.
     pub(crate) fn field(&self, name: &str) -> Result<Option<&Field<'a>>, Undecided> {
         if name == "data" {
             return self.data_field.get_or_init(|| self.parse_data()).as_ref().map(Option::as_ref).map_err(|why| *why);
+        }
+        if name == aws::MESSAGE_ATTRIBUTES {
+            return Ok(Some(self.sns_fields.get_or_init(|| aws::attribute_fields(&self.record))));
+        }
+        if aws::ENVELOPE_MEMBERS.contains(&name) && aws::is_envelope(self) {
+            return Ok(self.field("data")?.and_then(|envelope| envelope.get(name)));
         }
         let attributes = self.attribute_fields.get_or_init(|| {
             let member = |one: &Attribute<'a>| (one.name.clone(), Field::Untyped(one.value.clone()));

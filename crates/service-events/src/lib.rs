@@ -7,6 +7,7 @@
 //! ```
 //! Must not know: any head, sockets, clocks or threads. `docs/internals/events.md` explains the guarantees.
 
+pub mod aws;
 mod coordinator;
 mod debts;
 pub mod definitions;

@@ -123,7 +123,7 @@ fn flow(view: &View, it: &Trigger) -> Markup {
 fn transforms(view: &View, it: &Trigger) -> Markup {
     let rows: Vec<_> = it.targets.iter().filter_map(|target| Some((target, target.transform.as_ref()?))).collect();
     let lines = html! { div.inside { @for (target, transform) in &rows { div {
-        @let texts = [&transform.constant, &transform.path, &transform.template];
+        @let texts = [&transform.constant, &transform.path, &transform.template, &transform.sns];
         p.label { "→ " (link(view, target)) }
         pre {
             @for line in texts.into_iter().flatten().flat_map(|all| all.lines()) {

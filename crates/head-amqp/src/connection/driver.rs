@@ -227,7 +227,9 @@ impl Connection {
         let opened = match verdict {
             DriverReply::LoggedIn { .. } => return self.session.handle_login(now, true),
             // This head edits no users.
-            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) => return,
+            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) | DriverReply::Sns(_) => {
+                return;
+            }
             // No mechanism that this head announces has a challenge.
             DriverReply::Challenge(_) | DriverReply::Refused(login::Refusal::Credentials) => {
                 return self.session.handle_login(now, false);

@@ -82,7 +82,9 @@ impl Running {
                 Some(outcome)
             }
             DriverReply::Refused(refusal) => Some(fail(cx, ErrorCode::SaslAuthenticationFailed, &explain(refusal))),
-            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) => Some(unexpected_reply()),
+            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) | DriverReply::Sns(_) => {
+                Some(unexpected_reply())
+            }
         }
     }
 }

@@ -201,7 +201,7 @@ impl Connection {
                 Err(Reason::NOT_AUTHORIZED.because("the credentials are missing or wrong"))
             }
             DriverReply::Refused(refusal) => Err(errors::of_login(refusal)),
-            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) => {
+            DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) | DriverReply::Sns(_) => {
                 Err(Reason::UNSPECIFIED.because("the node answered another question"))
             }
         }

@@ -116,7 +116,8 @@ impl Login {
             DriverReply::Challenge(_)
             | DriverReply::Edited(_)
             | DriverReply::Redriven(_)
-            | DriverReply::Verified(_) => login::Refusal::Credentials,
+            | DriverReply::Verified(_)
+            | DriverReply::Sns(_) => login::Refusal::Credentials,
         };
         Some(Outcome::Refused(request, refusal(why)))
     }

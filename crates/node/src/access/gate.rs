@@ -183,6 +183,11 @@ impl Gate {
                     Checked::Verified(inbound::run(&node, connection, who, &request).await)
                 })))
             }
+            DriverRequest::Sns(request) => {
+                let node = node.clone();
+                let peer = self.peer;
+                Some(Step::Later(Box::pin(async move { Checked::Sns(super::sns::run(&node, peer, *request).await) })))
+            }
         };
         let step = step.unwrap_or_else(|| {
             self.report(LoginFailure::Wrong, claimed.as_deref(), None);
@@ -226,6 +231,7 @@ impl Gate {
                 self.has_granted |= verdict.is_ok();
                 DriverReply::Verified(verdict)
             }
+            (Checked::Sns(result), _) => DriverReply::Sns(result),
             (Checked::RightPassword | Checked::Refused, _) => REFUSED,
         }
     }
@@ -246,7 +252,8 @@ impl Gate {
             | DriverRequest::Visit
             | DriverRequest::EditUser(_)
             | DriverRequest::Redrive(_)
-            | DriverRequest::Verify(_) => return None,
+            | DriverRequest::Verify(_)
+            | DriverRequest::Sns(_) => return None,
         };
         match proof {
             Proof::Absent | Proof::Certificate => self.certificate.clone(),

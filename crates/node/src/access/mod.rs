@@ -19,3 +19,4 @@ pub mod password_check;
 mod redrives;
 mod replays;
 mod sasl;
+mod sns;

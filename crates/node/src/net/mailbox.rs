@@ -65,6 +65,7 @@ pub enum Checked {
     Edited(Result<(), EditError>),
     Redriven(contract::redrives::Redrives),
     Verified(contract::inbound::Verdict),
+    Sns(contract::sns::SnsReply),
 }
 
 #[derive(Debug, Default)]

@@ -307,7 +307,7 @@ pub(super) async fn changed_settings(scope: &Scope, topic: &Topic, change: &Topi
 }
 
 /// The dialect reads the broker-wide defaults, which apply to the topics of every user.
-async fn settings_after(
+pub(super) async fn settings_after(
     scope: &Scope,
     current: Option<&TopicSettings>,
     changes: SettingChanges,

@@ -13,7 +13,7 @@
 use super::saving::{declare, queues_of};
 use super::store::{Entry, Id, cursors_pair};
 use super::{Acting, Call, Events, cut};
-use crate::definitions::{Destination, Kind, ORIGIN, Trigger};
+use crate::definitions::{Destination, Kind, ORIGIN, Target, Trigger};
 use crate::requests::Position;
 use crate::round::{Advance, Outcome, RoutedBatch, Step, TriggerRound};
 use bytes::Bytes;
@@ -50,7 +50,10 @@ struct OpenStep {
 fn route_of(trigger: &Trigger, routed: RoutedBatch) -> Option<Route> {
     let RoutedBatch { target, key, partition, batch } = routed;
     let Some(target) = target else { return Some(to_queue(Kind::Trigger.dead_queue(&trigger.name), batch)) };
-    route_to(&trigger.targets.get(usize::from(target))?.to, key, partition, batch)
+    let Some(Target { to, .. }) = trigger.targets.get(usize::from(target)) else {
+        return Some(to_queue(trigger.fallback()?.to.queue()?, batch));
+    };
+    route_to(to, key, partition, batch)
 }
 
 fn to_queue(name: String, batch: Batch) -> Route {

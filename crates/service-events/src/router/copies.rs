@@ -60,6 +60,8 @@ pub(super) struct Rule {
     pub owner: Owner,
     pub pattern: Arc<Pattern>,
     pub targets: Vec<(Destination, Option<Transform>)>,
+    /// The number of `targets` that get every event. [`crate::definitions::Trigger::fallback`] may follow them.
+    pub target_count: usize,
     /// One for each target.
     groupings: Vec<Grouping>,
     /// The committed cursor of each partition, at the time when the router got this definition.
@@ -128,7 +130,7 @@ impl Rule {
     /// `None` if a text does not compile, which only a newer version could have stored.
     pub fn compile(namespace: NamespaceId, active: &ActiveTrigger, memory: Arc<ClientMemory>) -> Option<Rule> {
         let mut targets = Vec::new();
-        for target in &active.trigger.targets {
+        for target in active.trigger.targets.iter().chain(&active.trigger.fallback()) {
             targets.push((target.to.clone(), target.transform.as_ref().map(|text| text.compile()).transpose().ok()?));
         }
         let pattern = Arc::new(Pattern::parse(&active.trigger.pattern).ok()?);
@@ -143,6 +145,7 @@ impl Rule {
             owner,
             pattern,
             targets,
+            target_count: active.trigger.targets.len(),
             groupings,
             start_cursors,
             memory,
@@ -273,12 +276,18 @@ impl<'a> Original<'a> {
             batch::write_header(&mut headers, name, value);
             header_count += 1;
         };
-        let stays = |name: &[u8]| match output {
-            Some(_) => !OF_DATA.iter().any(|known| known.eq_ignore_ascii_case(name)),
+        let stays = |name: &[u8]| match &output {
+            Some(output) => {
+                let mut replaced = OF_DATA.into_iter().chain(output.headers.iter().map(|(name, _)| name.as_bytes()));
+                !replaced.any(|known| known.eq_ignore_ascii_case(name))
+            }
             None => !(event.is_unpacked() && name.eq_ignore_ascii_case(CONTENT_ENCODING.as_bytes())),
         };
         if let Some(output) = &output {
             put(CONTENT_TYPE.as_bytes(), Some(output.content_type.as_bytes()));
+            for (name, value) in output.headers.iter().filter(|(_, value)| value.is_some()) {
+                put(name.as_bytes(), value.as_deref().map(str::as_bytes));
+            }
         }
         for (name, value) in event.headers(self.hops).iter().filter(|(name, _)| stays(name) && name != fanout::HEADER) {
             put(name, Some(value));

@@ -78,7 +78,7 @@ impl TriggerLane {
             return true;
         }
         self.scanned = self.scanned.max(Position::at(offset));
-        while usize::from(self.scanned.target) < self.pending.rule.targets.len() {
+        while usize::from(self.scanned.target) < self.pending.rule.target_count {
             if *available_bytes == 0 {
                 return false;
             }

@@ -149,6 +149,14 @@ impl Pending {
                 }
                 _ => Some(failure.clone()),
             };
+            let fallback = self.rule.target_count;
+            if usize::from(target) < fallback
+                && fallback < self.rule.targets.len()
+                && let Some(failure) = copy.failure.take()
+            {
+                copy.target = Some(fallback as u8);
+                self.error = Some(failure.reason.to_string());
+            }
         }
     }
 }

@@ -263,7 +263,7 @@ impl Slice<'_> {
         }
         copies.0.clear();
         for &lane in matched.iter().chain(matching.undecided.iter().map(|(lane, _)| lane)) {
-            *copies.of_owner(self.lanes, lane) += self.lanes[lane].pending.rule.targets.len();
+            *copies.of_owner(self.lanes, lane) += self.lanes[lane].pending.rule.target_count;
         }
         let undecided = matching.undecided.iter().map(|(lane, why)| (*lane, Some(Failure::rejected(why))));
         for (lane, failure) in matched.iter().map(|lane| (*lane, None)).chain(undecided) {

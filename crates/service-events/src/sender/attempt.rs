@@ -9,7 +9,6 @@ use super::output::{DeadLetter, UNTRIED, pause};
 use super::pace;
 use super::state::{ATTEMPT_ENDED, Call, State};
 use super::verdict::{self, DeliveryResult};
-use crate::definitions::Kind;
 use crate::requests::{ATTEMPTS_MAX, Attempt, AttemptOutcome, WebhookReport};
 use contract::CallId;
 use contract::service::{HttpResponse, Outcome};
@@ -100,7 +99,7 @@ pub async fn store_dead_letter(task: Task, state: Shared<State>, dead: DeadLette
     match results[..] {
         [Ok(())] => state.lock().news(&dead.endpoint).counts.dead += 1,
         [Err(ReceiptError::Unavailable)] => {
-            let queue = Kind::Webhook.dead_queue(&dead.endpoint.webhook.name);
+            let queue = dead.endpoint.webhook.dead_queue();
             let outcome = "takes no dead letter, because the queue is missing or full: the record is tried again";
             task.ctx.refused(format_args!("queue {queue}"), "webhooks", outcome);
         }

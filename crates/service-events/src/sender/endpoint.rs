@@ -200,7 +200,7 @@ impl Endpoint {
             ("webhook-time", time.to_rfc3339_opts(SecondsFormat::Millis, true)),
         ];
         let headers = headers.map(|(name, value)| (Bytes::from(name), HeaderValue::Fixed(value.into()))).into();
-        DeadLetters { headers, ..DeadLetters::to_queue(Kind::Webhook.dead_queue(&self.webhook.name).into(), None) }
+        DeadLetters { headers, ..DeadLetters::to_queue(self.webhook.dead_queue().into(), None) }
     }
 }
 

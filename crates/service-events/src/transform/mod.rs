@@ -9,9 +9,11 @@ mod path;
 #[cfg(test)]
 mod tests;
 
+use crate::aws;
 use crate::event::Event;
 use crate::fields;
 use crate::pattern::Undecided;
+use contract::sns::Delivery;
 use path::Path;
 use serde::de::IgnoredAny;
 use std::fmt;
@@ -40,6 +42,8 @@ enum TemplatePart {
     Literal(String),
     /// The value at the path with this position.
     Value(usize, PlaceholderContext),
+    /// The message of an SNS subscription, which is its transform's only part.
+    Sns(Box<Delivery>),
 }
 
 /// The surroundings of a placeholder.
@@ -57,6 +61,8 @@ enum PlaceholderContext {
 pub struct Output {
     pub body: Vec<u8>,
     pub content_type: &'static str,
+    /// Each replaces the event's headers of its name. `None` only removes them.
+    pub headers: Vec<(&'static str, Option<String>)>,
 }
 
 /// The reason why a transform is refused, or why the transform fails for one event.
@@ -97,6 +103,16 @@ impl Transform {
         })
     }
 
+    /// Yields the message of an SNS subscription. `json` is a [`Delivery`].
+    ///
+    /// # Errors
+    /// The text is too long, or is no such JSON.
+    pub fn sns(json: &str) -> Result<Transform, TransformError> {
+        check_length(json.len())?;
+        let delivery = serde_json::from_str(json).map_err(|error| TransformError::NotJson(error.to_string()))?;
+        Ok(Transform { paths: Vec::new(), parts: vec![TemplatePart::Sns(delivery)], content_type: TEXT })
+    }
+
     /// Replaces each `<name>` with the value at that name's path. `paths` holds pairs of a name and a path.
     ///
     /// A template that begins with `{`, `[` or `"` yields JSON. Several quoted lines, and any other template,
@@ -126,7 +142,7 @@ impl Transform {
             let sample = parts.iter().map(|part| match part {
                 TemplatePart::Literal(text) => text,
                 TemplatePart::Value(_, PlaceholderContext::Json) => "[]",
-                TemplatePart::Value(..) => "-",
+                TemplatePart::Value(..) | TemplatePart::Sns(_) => "-",
             });
             let sample: String = sample.collect();
             if is_quoted_lines(&sample) {
@@ -155,6 +171,7 @@ impl Transform {
 
     fn fill(&self, event: &Event<'_>, bytes_left: &mut usize) -> Result<Output, TransformError> {
         let mut body = Vec::new();
+        let envelope = if self.paths.is_empty() { None } else { aws::envelope(event) };
         for part in &self.parts {
             match part {
                 TemplatePart::Literal(text) => body.extend_from_slice(text.as_bytes()),
@@ -164,14 +181,20 @@ impl Transform {
                     return Err(TransformError::Encoded);
                 }
                 TemplatePart::Value(at, place) => {
-                    place.write(self.paths[*at].find(event.json(), bytes_left)?, &mut body)
+                    // The paths of an EventBridge rule start at the envelope.
+                    let path = &self.paths[*at];
+                    match envelope.map(|json| path.find(json, bytes_left)).transpose()?.flatten() {
+                        Some(found) => place.write(Some(found), &mut body),
+                        None => place.write(path.find(event.json(), bytes_left)?, &mut body),
+                    }
                 }
+                TemplatePart::Sns(delivery) => return aws::notification(delivery, event),
             }
             if body.len() > OUTPUT_BYTES_MAX {
                 return Err(TransformError::OutputTooLong);
             }
         }
-        Ok(Output { body, content_type: self.content_type })
+        Ok(Output { body, content_type: self.content_type, headers: Vec::new() })
     }
 }
 

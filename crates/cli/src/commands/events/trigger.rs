@@ -144,6 +144,7 @@ impl Create {
             path: self.path.clone(),
             template: self.template.clone(),
             paths: self.template.as_ref().map(|_| self.values.iter().cloned().collect()),
+            sns: None,
         };
         let transform = Some(transform).filter(|transform| *transform != TriggerTransform::default());
         let completed = |to: &TriggerTarget| TriggerTarget {
@@ -197,10 +198,13 @@ fn sample_warning(sample: &Fields) -> Option<String> {
         .then(|| format!("the sample lacks {}, so the whole sample is the data of a plain message", missing.join(", ")))
 }
 
-/// No event has a top-level field such as `ce-type` or `detail-type`, because attributes have no such names.
+/// No event has a top-level field such as `ce-type`, because attributes have no such names. Only EventBridge and SNS
+/// add fields of another form.
 fn pattern_warning(pattern: &Fields) -> Option<String> {
-    let is_possible =
-        |name: &str| name == "$or" || name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
+    let is_possible = |name: &str| {
+        ["$or", "detail-type", "MessageAttributes"].contains(&name)
+            || name.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
+    };
     let name = pattern.keys().find(|name| !is_possible(name.split('.').next().unwrap_or_default()))?;
     Some(format!("no event has the field {name}; an event has data, headers, and attributes such as type and source"))
 }

@@ -119,6 +119,9 @@ pub struct Create {
     /// The OAuth scopes, with commas
     #[arg(long, value_name = "NAMES")]
     oauth_scopes: Option<String>,
+    /// An existing queue for the dead letters; '' restores webhook.NAME.dead
+    #[arg(long, value_name = "QUEUE")]
+    dead_letter_queue: Option<String>,
     /// The limit of the waiting events [default: 1GiB]
     #[arg(long = "max-size", value_name = "SIZE", value_parser = read_size)]
     queue_bytes_max: Option<u64>,
@@ -199,6 +202,7 @@ impl Create {
             "forwarded_headers": self.forward_headers.as_deref().map(words),
             "oauth_token_url": self.oauth_token_url, "oauth_client_id": self.oauth_client_id,
             "oauth_client_secret": client_secret, "oauth_scopes": self.oauth_scopes.as_deref().map(words),
+            "dead_letter_queue": self.dead_letter_queue,
         });
         let saved = self.it.call(KIND, "PUT", "", Some(body))?;
         report(&self.it, if saved["created"] == true { "created" } else { "changed" }, &saved)
@@ -304,6 +308,7 @@ fn show(api: &Api, webhook: &Webhook) -> Result<(), CommandError> {
         ("timeout", format!("{} ms", webhook.timeout_ms)),
         ("gives up after", age(webhook.age_ms_max)),
         ("attempts", webhook.attempts_max.map(|count| format!("at most {count}")).unwrap_or_default()),
+        ("dead-letter queue", webhook.dead_letter_queue.clone().unwrap_or_default()),
         ("old secret until", until.unwrap_or_default()),
         ("owner", webhook.owner.as_deref().unwrap_or(OPERATOR).to_owned()),
         ("queue", KIND.queue(&webhook.name)),

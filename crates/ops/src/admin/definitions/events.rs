@@ -47,6 +47,7 @@ pub static WEBHOOKS: Section = Section {
                 "rate_max": 0, "in_flight_max": in_flight_max, "timeout_ms": timeout_ms, "age_ms_max": age_ms_max,
                 "queue_bytes_max": queue_bytes_max, "attempts_max": 0, "forwarded_headers": [],
                 "oauth_token_url": "", "oauth_client_id": "", "oauth_scopes": [],
+                "dead_letter_queue": "",
             })
         },
         secrets: &["secret", "headers", "full_url", "oauth_client_secret"],

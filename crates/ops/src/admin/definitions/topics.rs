@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// RocketMQ's tools write these settings, which Kafka's table of settings does not know.
-const FOREIGN_PREFIX: &str = "rocketmq.";
+/// RocketMQ's tools and SNS's clients write these settings, which Kafka's table of settings does not know.
+const FOREIGN_PREFIXES: [&str; 2] = ["rocketmq.", "sns."];
 /// The heads make such topics for their clients, for example for the retries of a group.
 const INTERNAL_PREFIXES: [&str; 3] = ["%", "rmq_sys_", "RMQ_SYS_"];
 
@@ -71,7 +71,8 @@ fn describe(row: &mut Value, settings: &TopicSettings) {
 
 async fn wanted_settings(scope: &Scope, object: &Object, current: Option<&Topic>) -> Result<TopicSettings> {
     let mut changes: SettingChanges = object.replacing("settings")?;
-    changes.retain(|name, value| value.is_none() || !name.starts_with(FOREIGN_PREFIX));
+    let is_foreign = |name: &str| FOREIGN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    changes.retain(|name, value| value.is_none() || !is_foreign(name));
     let is_indexed = object.row["indexed"] == true;
     let sources: Vec<String> = parse(&object.row["sources"])?;
     let sources = || sources.iter().map(String::as_str);
@@ -79,7 +80,7 @@ async fn wanted_settings(scope: &Scope, object: &Object, current: Option<&Topic>
     let blank = TopicSettings { is_indexed, ..TopicSettings::default() }.with_sources(sources());
     let current = Some(current.map_or(&blank, |topic| &topic.settings));
     let settings = scope.host.log_dialect().topic_settings(scope, current, &topics::with_units(changes)).await?;
-    let foreign = fields(&object.row["settings"]).filter(|(name, _)| name.starts_with(FOREIGN_PREFIX));
+    let foreign = fields(&object.row["settings"]).filter(|(name, _)| is_foreign(name));
     let foreign = foreign.filter_map(|(name, value)| Some((name.as_str().into(), value.as_str()?.into())));
     let stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().chain(foreign).collect();
     let settings = TopicSettings { stored: stored.into_iter().collect(), is_indexed, ..settings };

@@ -8,6 +8,7 @@
 //! | `webhooks.rs` | the operations on webhooks, their secrets and their addresses |
 //! | `schedules.rs` | the operations on schedules, with their shapes |
 //! | `inbound.rs` | the same for inbound webhooks, and the check of their requests |
+//! | `sns.rs` | SNS's subscriptions, which are triggers and webhooks |
 //! | `rows.rs` | backlogs and states, for callers, metrics and alerts |
 //! | `home_shard.rs` | the way to the coordinator of `service-events` |
 //!
@@ -20,6 +21,7 @@ pub mod inbound;
 pub(super) mod rows;
 pub mod schedules;
 pub mod shapes;
+mod sns;
 mod targets;
 mod trials;
 mod triggers;

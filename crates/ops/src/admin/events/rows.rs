@@ -198,6 +198,7 @@ pub fn webhook(status: WebhookStatus, waiting: Option<&Depth>, dead: Option<&Dep
         oauth_token_url: webhook.oauth.as_ref().map(|client| client.token_url.clone()),
         oauth_client_id: webhook.oauth.as_ref().map(|client| client.id.clone()),
         oauth_scopes: webhook.oauth.map(|client| client.scopes).unwrap_or_default(),
+        dead_letter_queue: webhook.dead_letter_queue,
         previous_secret_until_ms,
         state,
         reason,

@@ -69,7 +69,7 @@ pub struct TriggerTarget {
     pub transform: Option<TriggerTransform>,
 }
 
-/// New data for an event. Give exactly one of `constant`, `path` and `template`.
+/// New data for an event. Give exactly one of `constant`, `path`, `template` and `sns`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TriggerTransform {
@@ -85,6 +85,9 @@ pub struct TriggerTransform {
     /// The template's names with their paths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paths: Option<BTreeMap<String, String>>,
+    /// The settings of an SNS subscription, as the JSON text that `Subscribe` writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sns: Option<String>,
 }
 
 /// The result of saving a trigger.
@@ -260,6 +263,8 @@ pub struct NewWebhook {
     pub oauth_client_secret: Option<String>,
     /// The scopes for the token request. They replace all earlier ones.
     pub oauth_scopes: Option<Vec<String>>,
+    /// An existing queue for the dead letters. The empty text, the default, stands for `webhook.NAME.dead`.
+    pub dead_letter_queue: Option<String>,
 }
 
 /// The result of saving a webhook, or of a rotation.
@@ -318,6 +323,8 @@ pub struct Webhook {
     /// The scopes for the token request.
     #[serde(default)]
     pub oauth_scopes: Vec<String>,
+    /// The queue that gets the dead letters in place of `webhook.NAME.dead`.
+    pub dead_letter_queue: Option<String>,
     /// The previous secret signs too until this time, in milliseconds since 1970.
     pub previous_secret_until_ms: Option<u64>,
     /// The state.

@@ -47,10 +47,11 @@ impl TriggerTarget {
 
 impl TriggerTransform {
     fn into_definition(self) -> Result<TransformText> {
-        match (self.constant, self.path, self.template, self.paths) {
-            (Some(json), None, None, None) => Ok(TransformText::Constant(json)),
-            (None, Some(path), None, None) => Ok(TransformText::Path(path)),
-            (None, None, Some(template), paths) => {
+        match (self.constant, self.path, self.template, self.paths, self.sns) {
+            (Some(json), None, None, None, None) => Ok(TransformText::Constant(json)),
+            (None, Some(path), None, None, None) => Ok(TransformText::Path(path)),
+            (None, None, None, None, Some(json)) => Ok(TransformText::Sns(json)),
+            (None, None, Some(template), paths, None) => {
                 Ok(TransformText::Template { paths: paths.into_iter().flatten().collect(), template })
             }
             _ => Err(AdminError::invalid("a transform has a constant, a path, or a template with its paths")),
@@ -63,6 +64,7 @@ impl From<Target> for TriggerTarget {
         let none = TriggerTransform::default();
         let transform = transform.map(|transform| match transform {
             TransformText::Constant(json) => TriggerTransform { constant: Some(json), ..none },
+            TransformText::Sns(json) => TriggerTransform { sns: Some(json), ..none },
             TransformText::Path(path) => TriggerTransform { path: Some(path), ..none },
             TransformText::Template { paths, template } => {
                 TriggerTransform { template: Some(template), paths: Some(paths.into_iter().collect()), ..none }

@@ -52,6 +52,9 @@ impl Admin {
         if trigger.targets.iter().any(|target| matches!(target.to, Destination::GroupedQueue { .. })) {
             self.require_format(Format::V5, "a target's message group")?;
         }
+        if trigger.targets.iter().any(|target| matches!(target.transform, Some(definitions::TransformText::Sns(_)))) {
+            self.require_format(Format::V5, "an SNS subscription")?;
+        }
         crate::admin::circles::check_trigger(&scope, &trigger).await?;
         let targets: Vec<String> = trigger.targets.iter().map(|target| target.to.to_string()).collect();
         let pattern = if old_pattern.is_some_and(|old| old != trigger.pattern) { ", with another pattern" } else { "" };

@@ -10,7 +10,7 @@ use super::rows;
 use super::shapes::{NewWebhook, SavedWebhook, Webhook, WebhookAttempts, WebhookMode, WebhookRotation, WebhookTest};
 use crate::admin::error::optional;
 use crate::admin::listing::{Key, Selector};
-use crate::admin::{Admin, AdminError, Page, Query, Result};
+use crate::admin::{Admin, AdminError, Page, Query, Result, Scope};
 use crate::text::moment::write_rfc3339;
 use kernel::api::origin::Origin;
 use kernel::api::queue::Route;
@@ -70,7 +70,7 @@ impl Admin {
         if webhook.needs_format_5() {
             self.require_format(
                 Format::V5,
-                "a webhook with a greatest number of attempts, forwarded headers or OAuth",
+                "a webhook with a greatest number of attempts, forwarded headers, OAuth or a dead-letter queue",
             )?;
         }
         let host = outlet.host_of(&webhook.url).map_err(AdminError::invalid)?;
@@ -113,15 +113,7 @@ impl Admin {
         let id = format!("test-{:016x}", u128::from_le_bytes(self.host.random_bytes()) as u64);
         let at_ms = self.host.now().wall_ms;
         let batch = batch::build(&[test_event(name, &id, at_ms as i64)], Origin::COPIED.numbering());
-        let route = Route::plain("".into(), vec![Kind::Webhook.queue(name).into()], batch, Origin::COPIED);
-        // Unchecked: the caller may write the queue, and needs no right on the default exchange.
-        let sender = scope.acting_as(scope.ctx.principal.clone().unchecked());
-        let Reply::Routed(routed) = sender.ask(Command::Route(Box::new(route))).await? else {
-            return Err(AdminError::wrong_reply());
-        };
-        if !routed.map(|routed| routed.queues > 0 && routed.refused == 0)? {
-            return Err(AdminError::conflict("the webhook's queue is full or missing"));
-        }
+        enqueue(&scope, name, batch).await?;
         self.audit_events(&scope, Kind::Webhook, name, "tested");
         Ok(WebhookTest { id, at_ms })
     }
@@ -174,6 +166,20 @@ pub(super) fn overlap_ms(rotation: &WebhookRotation) -> Result<u64> {
     }
 }
 
+/// Puts records of the origin `COPIED` into a webhook's queue. The caller has checked the right to write that queue.
+pub(super) async fn enqueue(scope: &Scope, name: &str, batch: batch::Batch) -> Result<()> {
+    let route = Route::plain("".into(), vec![Kind::Webhook.queue(name).into()], batch, Origin::COPIED);
+    // Unchecked: the caller may write the queue, and needs no right on the default exchange.
+    let sender = scope.acting_as(scope.ctx.principal.clone().unchecked());
+    let Reply::Routed(routed) = sender.ask(Command::Route(Box::new(route))).await? else {
+        return Err(AdminError::wrong_reply());
+    };
+    if !routed.map(|routed| routed.queues > 0 && routed.refused == 0)? {
+        return Err(AdminError::conflict("the webhook's queue is full or missing"));
+    }
+    Ok(())
+}
+
 fn merged(name: &str, old: Option<definitions::Webhook>, new: &NewWebhook) -> Result<definitions::Webhook> {
     let fresh = || new.url.as_ref().map(|url| definitions::Webhook::new(name, url));
     let old = old.or_else(fresh).ok_or_else(|| AdminError::invalid("a new webhook needs a url"))?;
@@ -192,6 +198,7 @@ fn merged(name: &str, old: Option<definitions::Webhook>, new: &NewWebhook) -> Re
         attempts_max: new.attempts_max.or(old.attempts_max).filter(|count| *count > 0),
         forwarded_headers: new.forwarded_headers.as_deref().map_or(Ok(old.forwarded_headers), forwarded_names)?,
         oauth: merged_client(old.oauth.map(|client| *client), new)?.map(Box::new),
+        dead_letter_queue: new.dead_letter_queue.clone().or(old.dead_letter_queue).filter(|name| !name.is_empty()),
     })
 }
 
