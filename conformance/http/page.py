@@ -45,8 +45,9 @@ and dials Amazon.
 | a wrong secret; an altered, expired or [replayed](../../SECURITY.md#signed-http-requests) request | 403 `SignatureDoesNotMatch` |
 | a malformed `Authorization`, or an unsigned `Host` or `X-Amz-Target` | 400 `IncompleteSignature` |
 
-Any region works, and the service must be `sqs`. Polylog ignores session tokens. Presigned URLs, Signature Version 2 and
-SigV4a are not served. AWS answers an unknown key with `InvalidClientTokenId`, but Polylog reveals no user's absence."""
+Any region works, and the service must be `sqs`, `sns`, `events` or `sts`. Polylog ignores session tokens.
+Presigned URLs, Signature Version 2 and SigV4a are not served.
+AWS answers an unknown key with `InvalidClientTokenId`, but Polylog reveals no user's absence."""
 OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The conformance suite of the HTTP head: the plain API, CloudEvents, SQS and webhooks.
+"""The conformance suite of the HTTP head: the plain API, CloudEvents, SQS, SNS, EventBridge and webhooks.
 
 Each file `*_cases.py` beside this file has a function `cases(shared)`, which calls `Shared.cases`.
 """

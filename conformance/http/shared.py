@@ -44,9 +44,12 @@ class Fixture:
         self.url = broker.url
 
     def sqs(self, user=USER, secret=SECRET, **more):
+        return self.aws("sqs", user, secret, **more)
+
+    def aws(self, service, user=USER, secret=SECRET, **more):
         """Returns boto3's client with default settings."""
         keys = {"aws_access_key_id": user, "aws_secret_access_key": secret}
-        return aws_session().client("sqs", **{"endpoint_url": self.url, "region_name": REGION, **keys, **more})
+        return aws_session().client(service, **{"endpoint_url": self.url, "region_name": REGION, **keys, **more})
 
 
 @functools.cache

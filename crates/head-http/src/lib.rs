@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Messages over HTTP/1.1: a plain API, CloudEvents, server-sent events and SQS.
+//! Messages over HTTP/1.1: a plain API, CloudEvents, server-sent events, SQS, SNS and EventBridge.
 //!
 //! ```text
 //! bytes -> http1 -> Request -> origins -> login -+-> api -+-> Response -> http1 -> bytes
 //!                                                +-> sqs -+
+//!                                                +-> sns -+
 //! ```
 //! Must not know: other heads, sockets, clocks. `docs/internals/http-head.md` explains the design.
 
@@ -11,6 +12,7 @@ pub mod api;
 pub mod call;
 pub mod cloud_events;
 pub mod errors;
+mod eventbridge;
 mod head;
 pub mod http1;
 mod inbound;
@@ -24,6 +26,7 @@ mod serve;
 mod session;
 mod settings;
 pub mod sigv4;
+pub mod sns;
 pub mod sqs;
 
 pub use call::Call;

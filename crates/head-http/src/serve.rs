@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The task of one request: the login, and then the plain API or SQS.
+//! The task of one request: the login, and then the plain API or one of AWS's.
 
 use crate::api::{self, Answer};
 use crate::errors::{Kind, Refusal};
 use crate::login::{Credentials, CredentialsError};
-use crate::{Call, Request, Response, inbound, sqs};
+use crate::{Call, Request, Response, eventbridge, inbound, sns, sqs};
 
 /// `call` has the identity of the connection.
 pub(crate) async fn serve(mut call: Call, request: Request) -> Answer {
     if inbound::is_inbound(&request) {
         return Answer::Whole(Box::pin(inbound::serve(&call, request)).await);
+    }
+    if sns::is_confirmation(&request) {
+        return Answer::Whole(Box::pin(sns::serve(call, request)).await);
     }
     let credentials = match Credentials::of(&call, &request) {
         Ok(credentials) => credentials,
@@ -20,10 +23,15 @@ pub(crate) async fn serve(mut call: Call, request: Request) -> Answer {
         Ok(ctx) => call.task.ctx = ctx,
         Err(why) => return Answer::Whole(refusal(&request, &why).named("login")),
     }
-    if sqs::is_sqs(&request) {
-        Answer::Whole(Box::pin(sqs::serve(call, request)).await)
-    } else {
+    // All of AWS's services share the paths, the signature, and the refusals of a login.
+    if !sqs::is_sqs(&request) {
         Box::pin(api::serve(&call, request, credentials)).await
+    } else if eventbridge::is_eventbridge(&request) {
+        Answer::Whole(Box::pin(eventbridge::serve(call, request)).await)
+    } else if sns::is_sns(&request) {
+        Answer::Whole(Box::pin(sns::serve(call, request)).await)
+    } else {
+        Answer::Whole(Box::pin(sqs::serve(call, request)).await)
     }
 }
 

@@ -27,7 +27,7 @@ use std::fmt;
 
 /// The scheme of the `Authorization` header.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-const SERVICE: &str = "sqs";
+const SERVICES: [&str; 4] = ["sqs", "sns", "events", "sts"];
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// A signature from further in the past or in the future is refused.
 const SKEW_MS_MAX: u64 = 15 * 60_000;
@@ -75,7 +75,7 @@ pub fn proof(request: &Request, now: Now) -> Result<Proof, SignatureError> {
         from_hex(signature).ok_or(SignatureError::Malformed("Signature must have 64 hexadecimal digits"))?;
     let time = request.header("x-amz-date").unwrap_or_default();
     check_time(time, now)?;
-    if time.get(..8) != Some(date) || service != SERVICE {
+    if time.get(..8) != Some(date) || !SERVICES.contains(&service) {
         return Err(SignatureError::Scope);
     }
     let canonical = canonical_request(request, signed_headers)?;
@@ -92,6 +92,11 @@ pub fn proof(request: &Request, now: Now) -> Result<Proof, SignatureError> {
 pub fn region(request: &Request) -> Option<&str> {
     let region = Authorization::of(request)?.region;
     ((1..=REGION_BYTES_MAX).contains(&region.len()) && region.bytes().all(is_unreserved)).then_some(region)
+}
+
+/// The service that the request's signature names.
+pub fn service(request: &Request) -> Option<&str> {
+    Some(Authorization::of(request)?.service)
 }
 
 impl<'a> Authorization<'a> {
@@ -216,7 +221,11 @@ impl fmt::Display for SignatureError {
             SignatureError::Removed(name) => write!(out, "The request lacks the signed header {name}."),
             SignatureError::Repeated(name) => write!(out, "A signed request must not repeat {name}."),
             SignatureError::Scope => {
-                write!(out, "Credential must name the day of X-Amz-Date and the service {SERVICE}.")
+                write!(
+                    out,
+                    "Credential must name the day of X-Amz-Date and one of the services {}.",
+                    SERVICES.join(", ")
+                )
             }
             // SDKs recognize AWS's first words, and correct their clock by the answer's `Date`.
             SignatureError::Expired { signed_ms, now_ms } => {

@@ -8,7 +8,7 @@ use super::wire::{Code, SqsError};
 use model::percent;
 
 /// The account in every address that the broker writes.
-const ACCOUNT: &str = "000000000000";
+pub const ACCOUNT: &str = "000000000000";
 const NEW_NAME_BYTES_MAX: usize = 80;
 /// Room for any region and name. A list of move tasks repeats the request's ARN, so a longer text is no ARN.
 const ARN_BYTES_MAX: usize = 512;
@@ -64,7 +64,7 @@ pub fn check_new_name(name: &str, is_fifo: bool) -> Result<(), SqsError> {
     )))
 }
 
-fn is_plain(byte: u8) -> bool {
+pub fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
 }
 

@@ -258,7 +258,7 @@ fn read_document(text: &str) -> Result<Map<String, Value>, &'static str> {
 }
 
 /// A policy grants nothing here. A client would rely on a denial, so a denial must not pass unnoticed.
-fn check_policy(text: &str) -> Result<(), &'static str> {
+pub fn check_policy(text: &str) -> Result<(), &'static str> {
     let document = read_document(text)?;
     let statements = match document.get("Statement") {
         Some(Value::Array(statements)) => &statements[..],

@@ -10,13 +10,13 @@
 //! | `record.rs` | a message as a record |
 //! | `coordinator.rs` | deduplication and sequence numbers |
 
-mod addresses;
-mod attributes;
+pub(crate) mod addresses;
+pub(crate) mod attributes;
 mod coordinator;
 mod errors;
 mod operations;
 pub(crate) mod queue;
-mod record;
+pub(crate) mod record;
 pub mod table;
 pub mod wire;
 
@@ -59,7 +59,7 @@ pub fn refusal(request: &Request, why: &Refusal) -> Response {
 }
 
 /// Some clients dial a queue's URL, so the URL repeats the way by which this client came.
-fn endpoint(call: &Call, request: &Request) -> PublicEndpoint {
+pub(crate) fn endpoint(call: &Call, request: &Request) -> PublicEndpoint {
     let is_encrypted = call.is_encrypted || request.header("x-forwarded-proto") == Some("https");
     let scheme = if is_encrypted { "https" } else { "http" };
     let host = request.header("host").unwrap_or("localhost");

@@ -17,10 +17,11 @@
 //! Invariant: the head trusts the header `sqs` only under its own origin.
 
 use super::table::{self, OF_SENDS, TRACE_HEADER};
-use super::wire::{AttributeValue, Code, MessageAttributes, NewMessage, SqsError, is_text, uuid};
+use super::wire::{AttributeValue, Code, MessageAttributes, NewMessage, SqsError, is_text};
 use crate::ORIGIN;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use contract::sns::{self, Metadata};
 use kernel::api::find::ID_HEADER;
 use kernel::api::origin::Origin;
 use kernel::api::queue::{Promise, Route};
@@ -97,8 +98,7 @@ pub fn size_of(message: &NewMessage) -> usize {
 
 /// Writes 16 bytes in the form of a random UUID.
 pub fn id_text(id: [u8; 16]) -> String {
-    // The version is 4, and the variant is RFC 9562's.
-    uuid((u128::from_be_bytes(id) & !((0xF << 76) | (0x3 << 62))) | (0x4 << 76) | (0x2 << 62))
+    sns::uuid(id)
 }
 
 impl Outgoing {
@@ -190,12 +190,31 @@ impl Incoming {
                 incoming.attributes.entry(name.to_owned()).or_insert_with(|| attribute(data_type, value));
             }
         }
+        if let Some(metadata) = Metadata::of(record) {
+            incoming.take_sns(metadata);
+        }
         let body = record.value.unwrap_or_default();
         incoming.body = text(body).map(str::to_owned).unwrap_or_else(|| {
             incoming.attributes.insert(BODY_ENCODING.to_owned(), attribute(None, b"base64"));
             model::base64::write(body)
         });
         incoming
+    }
+
+    /// A message of SNS has only the attributes that its subscription has chosen, and none of a trigger's headers.
+    fn take_sns(&mut self, metadata: Metadata) {
+        let typed = |(name, sns::Attribute { data_type, value }): (String, sns::Attribute)| {
+            let value = if data_type.starts_with("Binary") { model::base64::read(&value)? } else { value.into() };
+            let typed = attribute(Some(text(data_type.as_bytes())?), &value);
+            (is_attribute_name(&name) && !value.is_empty()).then_some((name, typed))
+        };
+        self.attributes = metadata.message_attributes.into_iter().take(HEADERS_MAX).filter_map(typed).collect();
+        self.own = Some(Own {
+            sequence: metadata.sequence_number,
+            sender: None,
+            deduplication_id: metadata.message_deduplication_id.filter(|id| is_text(id)),
+            trace: metadata.trace.filter(|trace| is_text(trace)),
+        });
     }
 }
 
@@ -228,7 +247,7 @@ fn attribute(data_type: Option<&str>, value: &[u8]) -> AttributeValue {
     }
 }
 
-fn checked_attribute((name, attribute): (String, AttributeValue)) -> Result<(String, String, Bytes), SqsError> {
+pub fn checked_attribute((name, attribute): (String, AttributeValue)) -> Result<(String, String, Bytes), SqsError> {
     if !is_attribute_name(&name) {
         return Err(invalid(format!(
             "The attribute name {name:?} is invalid. A name has at most {NAME_BYTES_MAX} letters, digits, hyphens, \

@@ -7,7 +7,7 @@
 use super::{DEPTH_MAX, VALUES_MAX};
 
 /// Whether the document has at most [`DEPTH_MAX`] levels and [`VALUES_MAX`] values.
-pub(super) fn is_within_bounds(json: &[u8]) -> bool {
+pub(crate) fn is_within_bounds(json: &[u8]) -> bool {
     let mut depth = 0;
     let mut value_count = 0;
     let mut is_in_string = false;

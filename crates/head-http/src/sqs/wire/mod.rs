@@ -9,14 +9,14 @@
 
 mod attributes;
 mod error;
-mod json;
+pub(crate) mod json;
 mod operations;
 mod outputs;
-mod query;
+pub(crate) mod query;
 mod spelling;
 #[cfg(test)]
 mod tests;
-mod xml;
+pub(crate) mod xml;
 
 pub use attributes::{AttributeValue, MessageAttributes, md5_of_attributes, md5_of_body};
 pub use error::{Code, SqsError};
@@ -30,9 +30,9 @@ use serde_json::{Value, json};
 /// The header that names the operation of a JSON request.
 pub const TARGET: &str = "x-amz-target";
 const TARGET_PREFIX: &str = "AmazonSQS.";
-const REQUEST_ID: &str = "x-amzn-requestid";
+pub(crate) const REQUEST_ID: &str = "x-amzn-requestid";
 const JSON_TYPE: &str = "application/x-amz-json-1.0";
-const XML_TYPE: &str = "text/xml; charset=utf-8";
+pub(crate) const XML_TYPE: &str = "text/xml; charset=utf-8";
 /// A batch has six levels in the Query protocol. A deeper request is refused.
 const DEPTH_MAX: usize = 8;
 /// In the Query protocol, ten messages with eleven attributes each count 2,000. A larger request is refused.

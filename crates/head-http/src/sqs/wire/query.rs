@@ -14,6 +14,13 @@ use serde_json::{Map, Value};
 
 /// Reads the parameters of the query and of the body, and returns the action and its document.
 pub(super) fn read(query: &str, body: &[u8]) -> Result<(String, Map<String, Value>), SqsError> {
+    let (action, tree) = tree(query, body)?;
+    let document = structure(tree, &action)?;
+    Ok((action, document))
+}
+
+/// Returns the action, and the other parameters as a tree of texts.
+pub(crate) fn tree(query: &str, body: &[u8]) -> Result<(String, Map<String, Value>), SqsError> {
     let malformed = || Code::MalformedInput.because("A parameter is not percent-encoded UTF-8.");
     let body = str::from_utf8(body).map_err(|_| malformed())?;
     let mut tree = Map::new();
@@ -34,8 +41,7 @@ pub(super) fn read(query: &str, body: &[u8]) -> Result<(String, Map<String, Valu
     let Some(Value::String(action)) = tree.remove("Action") else {
         return Err(Code::MissingAction.because("The request must contain the parameter Action."));
     };
-    let document = structure(tree, &action)?;
-    Ok((action, document))
+    Ok((action, tree))
 }
 
 /// `None` if the path is taken.
@@ -100,7 +106,7 @@ fn collect(collection: &Collection, node: Value, action: &str) -> Result<Value, 
 }
 
 /// Sorts the items by their numbers. A single item needs no number.
-fn items(node: Value) -> Vec<Value> {
+pub(crate) fn items(node: Value) -> Vec<Value> {
     match node {
         Value::Object(branch) if branch.keys().all(|step| step.parse::<u32>().is_ok()) => {
             let mut items = Vec::from_iter(branch);

@@ -59,8 +59,8 @@ impl Xml<'_> {
     fn element(&mut self, name: &str, value: &Value) {
         self.within(name, |xml| match value {
             Value::Object(members) => members.iter().for_each(|(name, value)| xml.member(name, value)),
-            Value::String(text) => xml.escape(text),
-            other => xml.escape(&other.to_string()),
+            Value::String(text) => escape(&mut xml.text, text),
+            other => escape(&mut xml.text, &other.to_string()),
         });
     }
 
@@ -70,25 +70,25 @@ impl Xml<'_> {
         match (collection.key, value) {
             (Some(key_name), Value::Object(map)) => map.iter().for_each(|(key, value)| {
                 self.within(&singular, |xml| {
-                    xml.within(key_name, |xml| xml.escape(key));
+                    xml.within(key_name, |xml| escape(&mut xml.text, key));
                     xml.element("Value", value);
                 });
             }),
             _ => value.as_array().into_iter().flatten().for_each(|item| self.element(&singular, item)),
         }
     }
+}
 
-    fn escape(&mut self, text: &str) {
-        for character in text.chars() {
-            match character {
-                '&' => self.text.push_str("&amp;"),
-                '<' => self.text.push_str("&lt;"),
-                '>' => self.text.push_str("&gt;"),
-                // A parser would turn a literal carriage return into a line feed, and the digest would then differ.
-                '\r' => self.text.push_str("&#xD;"),
-                _ if is_character(character) => self.text.push(character),
-                _ => self.text.push(char::REPLACEMENT_CHARACTER),
-            }
+pub(crate) fn escape(xml: &mut String, text: &str) {
+    for character in text.chars() {
+        match character {
+            '&' => xml.push_str("&amp;"),
+            '<' => xml.push_str("&lt;"),
+            '>' => xml.push_str("&gt;"),
+            // A parser would turn a literal carriage return into a line feed, and the digest would then differ.
+            '\r' => xml.push_str("&#xD;"),
+            _ if is_character(character) => xml.push(character),
+            _ => xml.push(char::REPLACEMENT_CHARACTER),
         }
     }
 }

@@ -5,6 +5,7 @@ mod access;
 mod events;
 mod full_queues;
 mod messages;
+mod sns;
 mod sqs;
 
 use crate::node::rights::administer;
@@ -25,6 +26,14 @@ fn add_ann(node: &Node) -> String {
     administer(node, r#"PUT /v1/users/ann/keys/k {"secret":"secret"}"#);
     permit_ann(node, ".*");
     administer(node, "PUT /v1/users/ann/tokens/t {}")["secret"].as_str().unwrap().to_owned()
+}
+
+/// Creates a user without tags, whose access key is the user's name.
+fn add_user(node: &Node, name: &str, [configure, write, read]: [&str; 3]) {
+    let rights = serde_json::json!({ "configure": configure, "write": write, "read": read });
+    administer(node, &format!("PUT /v1/users/{name} {{}}"));
+    administer(node, &format!(r#"PUT /v1/users/{name}/keys/k {{"secret":"{name}"}}"#));
+    administer(node, &format!("PUT /v1/permissions/{name} {rights}"));
 }
 
 fn permit_ann(node: &Node, read: &str) {

@@ -4,6 +4,7 @@
 //! A new verb fails here until `crates/rig/src/samples/requests.txt` has a row for that verb.
 
 use crate::support::process::{LONG, Node, TestDir};
+use contract::support::Support;
 use rig::samples::{self, Answer, Client, Listeners, OWNER, Objects, Sample, Size, Wire};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -55,7 +56,10 @@ fn every_operation_over_http_has_a_sample() {
     let plain = head_http::api::OPERATIONS.map(|name| (name, String::new()));
     let sqs =
         head_http::sqs::wire::Operation::NAMES.iter().map(|name| (*name, format!("X-Amz-Target:AmazonSQS.{name} ")));
-    assert_sampled(Wire::Web, plain.into_iter().chain(sqs));
+    let served = head_http::sns::table::ACTIONS.iter().filter(|(_, it)| !matches!(it, Support::Refused(_)));
+    let sns = served.flat_map(|(names, _)| names.split(' ')).map(|name| (name, format!("Action={name}&")));
+    let events = [("PutEvents", "X-Amz-Target:AWSEvents.PutEvents ".to_owned())];
+    assert_sampled(Wire::Web, plain.into_iter().chain(sqs).chain(sns).chain(events));
 }
 
 #[test]
