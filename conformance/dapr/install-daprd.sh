@@ -7,5 +7,5 @@ trap 'rm -rf "$copy"' EXIT
 go mod download $module
 cp -r --no-preserve=mode "$(go env GOMODCACHE)/$module/." "$copy"
 cd "$copy/cmd/daprd"
-grep -l go:build components/* | grep -vE 'pubsub_(kafka|rabbitmq)|mdns' | xargs rm
+grep -l go:build components/* | grep -vE 'pubsub_(aws_snssqs|kafka|rabbitmq)|mdns' | xargs rm
 CGO_ENABLED=0 go install -buildvcs=false '-gcflags=all=-N -l -dwarf=false' -tags allcomponents
