@@ -350,6 +350,32 @@ fn subscriptions_survive_a_kill_and_share_their_topic_with_kafka() {
 }
 
 #[test]
+fn a_repeated_publish_to_a_fifo_topic_is_delivered_once() {
+    let dir = TestDir::new();
+    let mut node = Node::start(&dir.data());
+    let topic = &guest(&node).create("t.fifo");
+    guest(&node).subscribe(topic, "t.fifo", &[("RawMessageDelivery", "true")]).unwrap();
+    let publish = |aws: Aws<'_>, body, group, id| {
+        let answer = aws.publish(topic, body, &[("MessageGroupId", group), ("MessageDeduplicationId", id)]).unwrap();
+        ["MessageId", "SequenceNumber"].map(|name| texts(&answer, name))
+    };
+    let first = publish(guest(&node), "first", "g", "a");
+    assert_eq!(publish(guest(&node), "first", "g", "a"), first);
+    node.kill();
+
+    let node = Node::start(&dir.data());
+    let aws = guest(&node);
+    // As on AWS, an id belongs to the topic, whatever the user, the group and the body are.
+    super::add_user(&node, "ann", [".*"; 3]);
+    assert_eq!(publish(Aws { node: &node, user: "ann" }, "other", "h", "a"), first);
+    aws.set("Topic", topic, "FifoThroughputScope", "MessageGroup").unwrap();
+    for (body, group, id) in [("second", "g", "b"), ("third", "h", "b"), ("third", "h", "b"), ("last", "h", "c")] {
+        publish(aws, body, group, id);
+    }
+    assert_eq!([(); 4].map(|()| aws.take("t.fifo")["Body"].take()), ["first", "second", "third", "last"]);
+}
+
+#[test]
 fn each_role_needs_only_its_own_rights_and_a_confirmation_needs_only_its_token() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[&LOOPBACK[..], &[("POLYLOG_AUTH_FAILURE_DELAY_MS", "0")]].concat());
