@@ -27,6 +27,7 @@ pub mod remoting;
 mod resends;
 pub mod send;
 mod settings;
+pub mod support;
 pub mod tasks;
 #[cfg(test)]
 mod test_shards;

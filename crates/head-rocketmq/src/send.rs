@@ -11,6 +11,7 @@ use crate::ids::{self, RecallHandle};
 use crate::message::{Message, Writer};
 use crate::properties;
 use crate::settings::Settings;
+use crate::support::{self, Subject};
 use crate::tasks::Broker;
 use crate::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
 use crate::traffic::{Event, Stored};
@@ -68,6 +69,11 @@ impl Timing {
         for (name, value) in message.properties.iter() {
             is_half |= name == properties::TRANSACTION_PREPARED && value == "true";
             can_delay |= delays::can_delay(name);
+            // Every send passes here, so only the name of a refused property leads to the table.
+            if name == properties::TIMER_DELETE_KEY {
+                support::check(Subject::Property, |refused| message.properties.get(refused).map(str::to_owned))
+                    .map_err(|error| Error::IllegalMessage(error.to_string()))?;
+            }
         }
         let delay = if can_delay { Delay::of(&message.properties, &settings.declared, now_ms)? } else { None };
         Ok(match delay {

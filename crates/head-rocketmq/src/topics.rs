@@ -418,7 +418,9 @@ fn changed(
     Ok(TopicSettings { stored: stored.into_iter().collect(), ..settings })
 }
 
-fn check_attribute(name: &str, value: &str) -> Result<(), Error> {
+/// # Errors
+/// The attribute is unknown, or cannot have this value. The texts are Apache's.
+pub fn check_attribute(name: &str, value: &str) -> Result<(), Error> {
     let choices: &[&str] = match name {
         "message.type" => &["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED"],
         "cleanup.policy" => &["DELETE", "COMPACTION"],

@@ -5,6 +5,7 @@ use super::pairs::{self, Key, Kind};
 use super::{Caller, Registry, verbs};
 use crate::errors::Error;
 use crate::groups::{Committed, GroupSettings, TopicTerms};
+use crate::support::{self, Subject};
 use crate::tunables::Tunable;
 use bytes::Bytes;
 use kernel::auth::Action;
@@ -49,6 +50,10 @@ impl Registry {
             return Err(Error::Invalid(format!("the settings of a group exceed {SETTINGS_BYTES_MAX} bytes")));
         }
         let before = self.stored_group(by.ctx.namespace, group);
+        // An earlier version stored every attribute. Such a group must stay open to other changes.
+        let old = |name: &str| before.as_ref()?.attributes.get(name);
+        let changed = |name: &str| settings.attributes.get(name).filter(|new| old(name) != Some(new)).cloned();
+        support::check(Subject::GroupAttribute, changed)?;
         self.put(key(Kind::Group, by, group), settings, &[])?;
         match before {
             None => by.ctx.audit(format_args!("group {group}"), "created"),

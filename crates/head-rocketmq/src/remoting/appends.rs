@@ -70,7 +70,7 @@ impl Appends {
             self.topic = Some((ctx.clone(), Topic::find(catalog, ctx, &send.topic, Action::Write).ok()?));
         }
         let (_, topic) = self.topic.as_ref().filter(|(_, topic)| topic.requester.is_none() && !topic.deduplicates())?;
-        let queue = send.queue.filter(|queue| *queue < topic.shape.unreserved_write_count())?;
+        let queue = send.queue_in(topic).filter(|queue| *queue < topic.shape.unreserved_write_count())?;
         let settings = topic.stored.settings();
         if settings.compaction.is_some() && send.messages.iter().any(|message| message.key().is_none()) {
             return None;

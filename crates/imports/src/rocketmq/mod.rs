@@ -11,6 +11,7 @@ use crate::logs::source::{SourceGroup, SourceTopic};
 use crate::logs::{self, Access, Choice, Commit, Dialect, Stored, unexpected};
 use head_rocketmq::coordinator::{NUMBER, Verb, read_answer};
 use head_rocketmq::groups::{Committed, GroupSettings};
+use head_rocketmq::support::{self, Subject};
 use head_rocketmq::{Declared, Error, Settings, topics};
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
@@ -64,7 +65,13 @@ impl Dialect for RocketMq {
         if let Err(Error::NoGroup(_)) = answer::<GroupSettings>(local.reply(request_id).await?) {
             let settings = group.settings.clone().map(serde_json::from_value).transpose();
             let settings = settings.map_err(|error| format!("its settings are unreadable; create it here: {error}"))?;
-            let put = Verb::PutGroup { group: group.name.clone(), settings: settings.unwrap_or_default() };
+            let mut settings: GroupSettings = settings.unwrap_or_default();
+            // A refused attribute must not keep the group's positions away.
+            settings.attributes.retain(|name, value| {
+                let checked = support::check(Subject::GroupAttribute, |asked| (asked == name).then(|| value.clone()));
+                checked.inspect_err(|why| tracing::warn!(group = group.name, %why, "the import leaves it out")).is_ok()
+            });
+            let put = Verb::PutGroup { group: group.name.clone(), settings };
             let request_id = submit(local, &put);
             answer::<()>(local.reply(request_id).await?).map_err(|error| error.to_string())?;
         }

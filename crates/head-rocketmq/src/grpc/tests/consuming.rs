@@ -209,3 +209,16 @@ fn a_bad_filter_is_named_by_a_simple_consumers_poll_and_by_a_push_consumers_next
         assert_eq!(client.status(Method::QueryRoute, &route), Status::ok());
     }
 }
+
+#[test]
+fn a_consumer_gets_the_retry_policy_of_its_group() {
+    let mut client = Client::new(1, "");
+    let policy = r#"{"groupRetryPolicy":{"type":"EXPONENTIAL","exponentialRetryPolicy":{"multiplier":7}}}"#;
+    client.put_group(serde_json::from_str(policy).unwrap());
+    let subscription = Some(Subscribing { group: named(GROUP), ..Default::default() });
+    let settings = Some(ClientSettings { client_type: Some(PUSH_CONSUMER), subscription, ..Default::default() });
+    let stream = client.open(Method::Telemetry);
+    client.write(stream, &TelemetryCommand { settings, ..Default::default() });
+    let backoff = client.command(stream).settings.unwrap().backoff_policy.unwrap();
+    assert_eq!(backoff.exponential_backoff.map(|backoff| backoff.multiplier), Some(7.0));
+}

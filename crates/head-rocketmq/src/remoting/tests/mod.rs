@@ -8,5 +8,6 @@ mod consuming;
 mod delays;
 mod popping;
 mod producing;
+mod support;
 mod tools;
 mod world;

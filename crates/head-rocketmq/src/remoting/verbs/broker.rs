@@ -8,8 +8,10 @@ use crate::errors::Error;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::routes::MASTER_ID;
 use crate::remoting::wire::{Frame, code};
-use crate::settings::{Declared, Settings};
+use crate::settings::Settings;
+use crate::support::{self, Subject};
 use crate::tunables::Tunable;
+use contract::support::Support;
 use kernel::auth::{Action, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -43,15 +45,23 @@ pub(super) async fn config(call: Call) -> Response {
 pub(super) async fn update_config(call: Call) -> Response {
     call.needs(Resource::Namespace, Action::AlterSettings)?;
     let fixed = fixed_config(&call.broker.settings);
+    let table = BTreeMap::from_iter(support::entries(Subject::Broker).map(|entry| (entry.name, entry)));
     let mut changes = Vec::new();
     for (name, value) in String::from_utf8_lossy(&call.request.body).lines().filter_map(|line| line.split_once('=')) {
         if let Some(tunable) = Tunable::ALL.into_iter().find(|tunable| tunable.name() == name) {
             let value = tunable.parse(value).ok_or_else(|| Error::Invalid(format!("{name} cannot be {value}")))?;
             changes.retain(|(earlier, _)| *earlier != tunable);
             changes.push((tunable, value));
-        } else if fixed.get(name).is_none_or(|present| present != value) {
-            return Err(Refusal::unsupported(format_args!("changing {name} is")).because(way_around(name)));
+            continue;
         }
+        let reason = match (table.get(name).map(|entry| (entry, entry.support)), fixed.get(name)) {
+            (_, Some(present)) if present == value => continue,
+            (Some((_, Support::Harmless(_))), None) => continue,
+            (Some((entry, Support::Refused(_))), None) if entry.is_default(value) => continue,
+            (Some((_, Support::Implemented(text) | Support::Harmless(text) | Support::Refused(text))), _) => text,
+            (None, _) => "Apache RocketMQ 5.5 has no such setting.",
+        };
+        return Err(Refusal::unsupported(format_args!("changing {name} is")).because(reason));
     }
     call.broker.coordinate::<()>(Verb::Tune(changes)).await?;
     Ok(Frame::success())
@@ -88,19 +98,6 @@ async fn change_value(call: &Call, value: Option<String>) -> Response {
 
 fn no_item() -> Refusal {
     Refusal::new(code::QUERY_NOT_FOUND, "No config item")
-}
-
-/// The help of a setting ends with Apache's name for that setting.
-fn way_around(name: &str) -> String {
-    let declared = Declared::LIST.iter().find(|one| one.meaning.contains(&format!("({name})")));
-    match (name, declared) {
-        ("brokerPermission", _) => "drain the broker with wipeWritePerm, or close a topic with updateTopicPerm".into(),
-        ("fileReservedTime", _) => {
-            "run updateTopic -a +reserve.time=HOURS for each topic, and set rocketmq.retention_ms for new topics".into()
-        }
-        (_, Some(setting)) => format!("set {} and restart the broker", setting.name),
-        (_, None) => "the broker has no such setting; see \"Moving from RocketMQ\" in the documentation".into(),
-    }
 }
 
 /// The broker's behaviour under the names of Apache's settings.

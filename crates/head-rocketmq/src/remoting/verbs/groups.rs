@@ -7,9 +7,11 @@ use crate::errors::Error;
 use crate::groups::{GroupSettings, TopicTerms};
 use crate::remoting::refusal::Response;
 use crate::remoting::wire::Frame;
+use crate::support::{self, Subject};
 use kernel::auth::Action;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -18,6 +20,8 @@ struct GroupConfig {
     /// The attributes are changes: a name begins with `+` or `-`.
     #[serde(flatten)]
     settings: GroupSettings,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
 }
 
 #[derive(Deserialize)]
@@ -82,7 +86,8 @@ pub(super) async fn set_request_mode(call: Call) -> Response {
     Ok(Frame::success())
 }
 
-async fn put_one(call: &Call, GroupConfig { group_name, mut settings }: GroupConfig) -> Result<(), Error> {
+async fn put_one(call: &Call, GroupConfig { group_name, mut settings, others }: GroupConfig) -> Result<(), Error> {
+    support::check(Subject::GroupField, |name| support::text_of(others.get(name)?))?;
     // Unchecked: the old attributes never reach the client, and `put_group` asks for the right.
     let old = match call.broker.as_system().describe_group(&group_name).await {
         Err(Error::NoGroup(_)) => GroupSettings::default(),

@@ -53,7 +53,7 @@ pub struct SendRequest {
     pub from: ReturnAddress,
     pub topic: String,
     /// `None` lets the broker choose.
-    pub queue: Option<u32>,
+    queue: Option<u32>,
     /// At least one message.
     pub messages: Vec<Message>,
     /// The messages need nothing but an append.
@@ -133,6 +133,16 @@ impl SendRequest {
         })
     }
 
+    /// The queue that the producer asks for. In a topic with priorities, a single message's priority is its queue.
+    pub fn queue_in(&self, topic: &Topic) -> Option<u32> {
+        let priority = match &self.messages[..] {
+            [message] if topic.message_type() == "PRIORITY" => message.properties.get(properties::PRIORITY),
+            _ => None,
+        };
+        let last = topic.shape.unreserved_write_count() - 1;
+        priority.and_then(|text| text.parse::<u32>().ok()).map(|priority| priority.min(last)).or(self.queue)
+    }
+
     /// An upper bound on the messages' size in memory and in a batch, where a property may also be the key.
     pub fn held_bytes(&self) -> usize {
         self.messages.iter().map(|one| MESSAGE_BYTES + one.body.len() + 2 * one.properties.text().len()).sum()
@@ -169,7 +179,8 @@ pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
     topic.is_answered = !send.from.is_one_way;
     // A producer with the template's route, or with an old route, may name a queue that the topic lacks.
     let [low, high, ..] = broker.random();
-    let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.unreserved_write_count();
+    let queue =
+        send.queue_in(&topic).unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.unreserved_write_count();
     if send.is_plain {
         let all = broker.append(&topic, queue, &send.messages).await?;
         let first = all.first().ok_or_else(Error::unexpected)?;

@@ -8,6 +8,7 @@ use crate::remoting::refusal::Response;
 use crate::remoting::routes::MASTER_ID;
 use crate::remoting::wire::Frame;
 use crate::settings::Settings;
+use crate::support::{self, Subject};
 use crate::topics::{PERM_WRITE, REPLY_SUFFIX, RETRY_PREFIX, Shape, TEMPLATE, TRACE, Topic, UNDECIDED};
 use crate::tunables::Tunable;
 use kernel::auth::{Action, Resource};
@@ -33,6 +34,8 @@ struct TopicConfig {
     /// The names begin with `+` or `-`.
     #[serde(default)]
     attributes: BTreeMap<String, String>,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
 }
 
 pub(super) async fn route(call: Call) -> Response {
@@ -84,6 +87,7 @@ pub(super) async fn all_configs(call: Call) -> Response {
 }
 
 pub(super) async fn put(call: Call) -> Response {
+    support::check(Subject::TopicField, |name| call.get(name).filter(|it| !it.is_empty()).map(str::to_owned))?;
     let read_queues = call.number("readQueueNums")?;
     let write_queues = call.number("writeQueueNums")?;
     let shape = Shape::new(read_queues, write_queues, call.number("perm")?, call.is_true("order"));
@@ -93,6 +97,7 @@ pub(super) async fn put(call: Call) -> Response {
 
 pub(super) async fn put_list(call: Call) -> Response {
     for config in call.body::<ListBody>()?.topic_config_list {
+        support::check(Subject::TopicField, |name| support::text_of(config.others.get(name)?))?;
         let TopicConfig { read_queue_nums: read_queues, write_queue_nums: write_queues, perm, order, .. } = config;
         let attributes: Vec<String> = config.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let shape = Shape::new(read_queues, write_queues, perm, order);
