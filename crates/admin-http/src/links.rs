@@ -69,6 +69,8 @@ impl LinkStats {
         page.counts("site_link_records", Count, "Records that a link has carried", records)?;
         let bytes = both_ways(|link| [link.bytes_in, link.bytes_out]);
         page.counts("site_link_carried", Bytes, "Bytes that a link has carried", bytes)?;
+        let skipped = each(|link| Some(link.skipped.iter().map(|record| record.offset_count).sum()));
+        page.counts("site_link_skipped_records", Count, "Records that operators told an import to skip", skipped)?;
         let help = "Records that retention removed before a link had carried them";
         page.counts("site_link_missed_records", Count, help, each(|link| Some(link.missed_records)))
     }

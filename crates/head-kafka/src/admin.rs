@@ -4,34 +4,66 @@
 //! Owns: no rule of its own. Must not know: how commands reach a shard.
 
 use crate::config::change::{self, Change, Operation, Overrides};
-use crate::config::{TopicConfig, topic};
+use crate::config::{BatchConfig, TopicConfig, broker, group, topic};
 use crate::map;
 use crate::verbs::topic_defaults;
 use bytes::Bytes;
 use kernel::api::command::TopicSettings;
 use kernel::{Catalog, Command, Ctx};
+use model::compression::Codec;
 use std::collections::BTreeMap;
 
+pub use crate::config::Definition;
+pub use crate::config::broker_support::NO_STREAMS_GROUPS;
 pub use crate::share_session::ledger_name;
+
+/// The kind of object that has configs, with the number of its resource type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Configured {
+    Topic = 2,
+    Broker = 4,
+    Group = 32,
+}
+
+/// Looks a config up in the tables. `None` for a name that Apache Kafka 4.4 lacks.
+pub fn find_config(object: Configured, name: &str) -> Option<&'static Definition> {
+    match object {
+        Configured::Topic => topic::find(name).ok()?,
+        Configured::Broker => broker::find(name).map(|(definition, _)| definition),
+        Configured::Group => group::find(name).ok()?,
+    }
+}
+
+/// False for a topic config that only makes sense within one cluster, so that an import leaves it out.
+pub fn is_imported(name: &str) -> bool {
+    const LOCAL: [&str; 8] =
+        ["confluent.", "follower.", "leader.", "local.", "placement.", "polylog.", "remote.", "schema."];
+    !LOCAL.iter().any(|prefix| name.starts_with(prefix))
+}
 
 /// Checks the name of a new topic.
 ///
 /// # Errors
 /// A sentence that says why Kafka clients could not use the name.
 pub fn check_topic_name(catalog: &Catalog, who: &Ctx, name: &str) -> Result<(), String> {
-    if !map::is_topic_name(name) {
-        return Err("a topic name has 1 to 249 letters, digits, dots, underscores and dashes".to_owned());
-    }
-    map::check_not_internal(name).map_err(|refusal| refusal.message)?;
+    check_topic_spelling(name)?;
     match map::colliding(catalog, who, name) {
         Some(other) => Err(format!("the name differs from {:?} only in dots and underscores", other.name)),
         None => Ok(()),
     }
 }
 
+/// Like [`check_topic_name`], without a look at the other topics.
+pub fn check_topic_spelling(name: &str) -> Result<(), String> {
+    if !map::is_topic_name(name) {
+        return Err("a topic name has 1 to 249 letters, digits, dots, underscores and dashes".to_owned());
+    }
+    map::check_not_internal(name).map_err(|refusal| refusal.message)
+}
+
 /// False for a broker config that no table knows, which may be the password of a plug-in.
 pub fn is_known_broker_config(name: &str) -> bool {
-    crate::config::broker::find(name).is_some()
+    broker::find(name).is_some()
 }
 
 /// Returns the command that asks the namespace's shard for the defaults of topic settings.
@@ -73,10 +105,8 @@ pub fn imported_settings(
     current: Option<&TopicSettings>,
     effective: &BTreeMap<String, String>,
 ) -> Result<TopicSettings, String> {
-    const LOCAL: [&str; 8] =
-        ["confluent.", "follower.", "leader.", "local.", "placement.", "polylog.", "remote.", "schema."];
     let mut given: Overrides = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
-    for definition in topic::TABLE.iter().filter(|one| !LOCAL.iter().any(|prefix| one.name.starts_with(prefix))) {
+    for definition in topic::TABLE.iter().filter(|one| is_imported(one.name)) {
         let Some(value) = effective.get(definition.name) else { continue };
         // This broker's own defaults must not shorten a retention or start a compaction, so a config that a topic
         // could inherit always stands in the topic.
@@ -89,4 +119,9 @@ pub fn imported_settings(
         }
     }
     Ok(map::topic_settings(&TopicConfig::of(&given)?, current))
+}
+
+/// The codec that a topic's `compression.type` demands. `None` keeps the codec of each batch.
+pub fn stored_codec(settings: &TopicSettings) -> Option<Codec> {
+    BatchConfig::of(settings.in_force()).rules(0).codec
 }

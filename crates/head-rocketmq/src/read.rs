@@ -294,7 +294,7 @@ fn scan(
 ) {
     for mut chunk in read.chunks {
         while let Some(header) = Header::read(&chunk).filter(|header| header.bytes <= chunk.len()) {
-            // An import or older data may hold a batch that does not inflate. It must not block the queue.
+            // Older data may hold a batch that does not inflate. It must not block the queue.
             let inflated = batch::inflate(&chunk.split_to(header.bytes), &header).unwrap_or_default();
             let mut records = Records::of(&inflated, &header);
             if header.record_count - 1 == header.last_offset_delta {

@@ -19,13 +19,15 @@ pub const RULES_MAX: usize = 256;
 pub const DEFINITION_BYTES_MAX: usize = 128 * 1024;
 /// The largest [`Copying::hops_max`].
 pub const HOPS_MAX: u8 = 8;
+/// An import refuses further skips. Every answer about the link holds them all, at up to 700 bytes each.
+pub const SKIPPED_MAX: usize = 1_000;
 
 /// A stored link of one namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// Random. Tells this link from an earlier link of the same name.
     pub id: u64,
-    /// Rises with each new definition, pause and resumption. A runner of an older revision must stop.
+    /// Rises with each new definition, pause, resumption and skip. A runner of an older revision must stop.
     pub revision: u64,
     pub created_ms: u64,
     pub definition: Definition,
@@ -34,6 +36,23 @@ pub struct Link {
     pub is_finished: bool,
     /// The order that the link has yet to carry out.
     pub order: Option<Order>,
+    /// The records that an operator has told the import to leave out, the oldest skip first. Needs format 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<RefusedRecord>,
+}
+
+/// A record of an import's source that this broker cannot store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedRecord {
+    /// The topic's name at the source.
+    pub topic: String,
+    /// The local topic's id. A skip must not hit another record after the topic has been imported anew.
+    pub topic_id: [u8; 16],
+    pub partition: u32,
+    pub offset: u64,
+    /// 1, or the offsets of a whole batch whose records cannot be told apart.
+    pub offset_count: u64,
+    pub reason: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,6 +223,12 @@ impl Link {
     /// True if this site must keep a runner for the link. A forced promotion overrides a pause.
     pub fn needs_runner(&self) -> bool {
         !self.is_accepted() && (!self.is_paused || self.order == Some(Order::Promote))
+    }
+}
+
+impl RefusedRecord {
+    pub fn is_at(&self, topic: &str, partition: u32, offset: u64) -> bool {
+        (self.topic.as_str(), self.partition, self.offset) == (topic, partition, offset)
     }
 }
 

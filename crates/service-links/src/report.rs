@@ -5,12 +5,15 @@
 //!
 //! Reports are volatile. The counts begin at 0 when the home shard's shard opens.
 
+use crate::definitions::RefusedRecord;
 use serde::{Deserialize, Serialize};
 
 /// A longer error or warning is cut.
 pub const TEXT_BYTES_MAX: usize = 1024;
 /// The coordinator keeps this many topics and queues of a report. A runner sends the most lagging ones first.
 pub const PARTS_MAX: usize = 20;
+/// The coordinator keeps this many refused records of a report. Each skip lets a further one show.
+pub const REFUSED_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -81,6 +84,9 @@ pub struct Report {
     pub part_count: u64,
     pub parts: Vec<Part>,
     pub other_site: Option<OtherSite>,
+    /// The records at which partitions of an import have stopped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<RefusedRecord>,
 }
 
 /// A link's latest report, as of now.
@@ -155,6 +161,8 @@ impl Report {
         self.parts.truncate(PARTS_MAX);
         self.error.iter_mut().chain(&mut self.warning).for_each(|text| cut(text, TEXT_BYTES_MAX));
         self.parts.iter_mut().for_each(|part| cut(&mut part.name, 255));
+        self.refused.truncate(REFUSED_MAX);
+        self.refused.iter_mut().flat_map(|it| [&mut it.topic, &mut it.reason]).for_each(|text| cut(text, 255));
         if let Some(OtherSite { id, version, role, .. }) = &mut self.other_site {
             [id, version].into_iter().chain(role).for_each(|text| cut(text, 64));
         }

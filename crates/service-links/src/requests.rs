@@ -67,6 +67,13 @@ pub enum Verb {
     Redefine(Box<Definition>),
     /// Replaces the open order. `None` withdraws the order.
     Order(Option<Order>),
+    /// Lets an import go on without a record that its last report names as refused. A repeat succeeds. The sender must
+    /// have asked the format gate for version 5.
+    Skip {
+        topic: String,
+        partition: u32,
+        offset: u64,
+    },
     Delete,
 }
 

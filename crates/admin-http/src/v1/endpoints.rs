@@ -35,7 +35,7 @@ use ops::admin::inspect::{Appended, Matches, MessageAnswer, NewRecord, Search, T
 use ops::admin::kept::{KeptTopic, RestoredTopic, TopicRestoration};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
-use ops::admin::links::shapes::{Link, LinkDefinition, LinkSwitch, Promotion, Site};
+use ops::admin::links::shapes::{Link, LinkDefinition, LinkSkip, LinkSwitch, Promotion, Site};
 use ops::admin::links::{OrphanRecords, OrphanSet, OrphansPublished, PublishOrphans, ReleaseOrphans};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
@@ -164,6 +164,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Resumes a paused link.
     resume_link: POST "/v1/links/{name}/resume", Administer, [NAMESPACE] =
         call.admin()?.resume_link(call.namespace(), call.name()).await;
+    /// Lets an import go on without a record that this broker cannot store. The link's `refused` names such records.
+    skip_link_record: POST "/v1/links/{name}/skip", Administer, [NAMESPACE] (skip: LinkSkip) =
+        call.admin()?.skip_link_record(call.namespace(), call.name(), skip).await,
+        loss = call.admin()?.link_skip_loss(call.namespace(), call.name(), call.body()?).await;
     /// Orders a mirror's planned switch, or an import's cut-over. The link's `order` and `role` show the progress.
     switch_link: POST "/v1/links/{name}/switch", Administer, [NAMESPACE] (switch: LinkSwitch) -> Link =
         call.admin()?.switch_link(call.namespace(), call.name(), switch).await;

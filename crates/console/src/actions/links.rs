@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The actions on links, and on a namespace's role.
 
-use super::input::Input;
+use super::input::{Input, typed};
 use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use serde_json::{Value, json};
 
@@ -136,6 +136,29 @@ pub static ACTIONS: &[Action] = &[
         effect: ("The link continues at its position.", "链接将从原有进度继续。"),
         operation: "resume_link",
         command: |it| it.line("link resume {name} --namespace={ns}"),
+        ..LINK
+    },
+    Action {
+        id: "skip-link-record",
+        title: ("Skip", "跳过"),
+        effect: (
+            "The import goes on without this record, which stays only at the source.",
+            "导入将跳过这条消息继续进行，该消息只保留在源端。",
+        ),
+        risk: Risk::Disrupts,
+        operation: "skip_link_record",
+        body: |it| {
+            let number = |name| typed(it.get(name));
+            Ok(json!({ "topic": it.get("topic"), "partition": number("partition"), "offset": number("offset") }))
+        },
+        command: |it| {
+            it.line("link skip {name} --topic={topic} --partition={partition} --offset={offset} --namespace={ns}")
+        },
+        fields: &[
+            Field::text("topic", ("Topic", "主题")).required(),
+            Field::text("partition", ("Partition", "分区")).required().example("0"),
+            Field::text("offset", ("Offset", "位点")).required().example("17"),
+        ],
         ..LINK
     },
     Action {

@@ -13,7 +13,7 @@ use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
-use ops::admin::links::shapes::{Link, LinkDirection, LinkKind, LinkState, Site, SiteRole};
+use ops::admin::links::shapes::{Link, LinkDirection, LinkKind, LinkRecord, LinkState, Site, SiteRole};
 use ops::admin::links::{OrphanKind, OrphanSet};
 use ops::text::shell::quoted;
 
@@ -87,6 +87,14 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let behind: Vec<_> = it.parts.iter().filter(|part| part.lag_records > 0).collect();
     let body = html! {
         (notices(view, &it)) (stats) (diagram(view, &it))
+        @if !it.refused.is_empty() {
+            (records(view, &it.refused)
+                .actions(|record| skip_button(view, &it, record))
+                .card(("Records that stop the import", "阻塞导入的消息"), ("None.", "无。")))
+        }
+        @if !it.skipped.is_empty() {
+            (records(view, &it.skipped).card(("Skipped records", "已跳过的消息"), ("None.", "无。")))
+        }
         @if !behind.is_empty() {
             (Table::new(view, &behind)
                 .text(("Topic or queue", "主题或队列"), |part| text::name(&part.name))
@@ -97,6 +105,22 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     };
     let line = html! { (badge(view, it.state)) " " (view.t(kind(&it))) };
     Ok(Screen::new("links", &it.name, body).state(line).buttons(buttons))
+}
+
+fn records<'a>(view: &'a View<'a>, rows: &'a [LinkRecord]) -> Table<'a, LinkRecord> {
+    Table::new(view, rows)
+        .text(("Topic", "主题"), |record| text::name(&record.topic))
+        .number(("Partition", "分区"), |record| record.partition)
+        .number(("Offset", "位点"), |record| record.offset)
+        .number(("Records", "消息数"), |record| text::count(record.offset_count))
+        .text(("Reason", "原因"), |record| &record.reason)
+}
+
+fn skip_button(view: &View, link: &Link, record: &LinkRecord) -> Markup {
+    let partition = record.partition.to_string();
+    let offset = record.offset.to_string();
+    let fields = [("name", &*link.name), ("topic", &record.topic), ("partition", &partition), ("offset", &offset)];
+    button(view, "skip-link-record", &fields)
 }
 
 fn badge(view: &View, state: LinkState) -> Markup {

@@ -17,6 +17,7 @@ use kernel::api::error::CoordinatorError;
 use kernel::api::origin::Origin;
 use kernel::{Command, Reply};
 use model::TopicId;
+use model::compression::Codec;
 use node::links::{Local, Runner, Running};
 use source::KafkaSource;
 
@@ -46,6 +47,10 @@ impl Dialect for Kafka {
 
     fn settings(&self, current: Option<&TopicSettings>, topic: &SourceTopic) -> Result<TopicSettings, String> {
         head_kafka::admin::imported_settings(current, &topic.settings)
+    }
+
+    fn codec(settings: &TopicSettings) -> Option<Codec> {
+        head_kafka::admin::stored_codec(settings)
     }
 
     async fn positions(&self, local: &mut Local, group: &str) -> Result<Stored, String> {

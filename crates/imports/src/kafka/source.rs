@@ -4,9 +4,9 @@
 //! Markers and aborted batches become holes, so consumers need no knowledge of the source's transactions.
 //! Must not know: the local kernel.
 
-use crate::logs::batches::{repacked, without_producer};
+use crate::logs::batches::without_producer;
 use crate::logs::source::{
-    Inventory, Page, Position, Source, SourceGroup, SourcePartition, SourceTopic, Wanted, shrunk,
+    Inventory, Page, Position, Refusal, Source, SourceGroup, SourcePartition, SourceTopic, Wanted, shrunk,
 };
 use crate::logs::{Access, Choice};
 use kafka_client::batches::{self, CheckedBatch};
@@ -15,12 +15,13 @@ use kafka_client::{Client, ClientError, Config, Sasl};
 use kafka_wire::ErrorCode;
 use kafka_wire::error_names::name_of;
 use kafka_wire::messages::fetch::PartitionData;
+use model::batch::Header;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// One request describes this many topics, at about 2 KiB each.
-const DESCRIBED_MAX: usize = 500;
+pub const DESCRIBED_MAX: usize = 500;
 
 pub struct KafkaSource {
     addresses: Vec<String>,
@@ -48,7 +49,7 @@ impl KafkaSource {
         Ok(outcome)
     }
 
-    fn connect(&mut self) -> Result<Client, String> {
+    pub fn connect(&mut self) -> Result<Client, String> {
         // A new client knows no broker.
         self.leaders.clear();
         let mut failures = Vec::new();
@@ -179,27 +180,38 @@ fn lane(index: u32) -> SourcePartition {
 fn page(wanted: &batches::Wanted<'_>, data: &PartitionData) -> Result<Page, String> {
     let start = data.log_start_offset.max(0) as u64;
     let end = data.high_watermark.max(0) as u64;
-    let mut page = Page { start, batches: Vec::new(), next: wanted.offset as u64, end };
+    let mut page = Page { start, batches: Vec::new(), next: wanted.offset as u64, end, refusal: None };
     let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
     for checked in batches::check(&wanted.topic.name, wanted.partition, &data.records.0, aborted) {
         let CheckedBatch { header, bytes, is_committed } = match checked {
             Ok(checked) => checked,
+            Err(ClientError::Damaged { offset, why, .. }) if offset >= 0 => {
+                let offsets = page.next..end_of(&data.records.0, offset as u64).max(page.next + 1);
+                return Ok(Page { refusal: Some(Refusal { offsets, reason: why }), ..page });
+            }
             // The next read begins at the bad batch, and reports it.
             Err(_) if page.next > wanted.offset as u64 => break,
             Err(error) => return Err(error.to_string()),
         };
         if is_committed && header.record_count > 0 && header.next_offset().0 > page.next {
-            if header.base_offset.0 < page.next {
-                // A trim has cut through this batch. The batch's producer epoch must not pass for an origin.
-                let header = model::batch::Header { producer_epoch: model::ProducerEpoch(-1), ..header };
-                page.batches.extend(repacked(&bytes, &header, page.next)?);
-            } else {
-                page.batches.push(without_producer(bytes, &header));
-            }
+            page.batches.push(without_producer(bytes, &header));
         }
         page.next = page.next.max(header.next_offset().0);
     }
     Ok(page)
+}
+
+/// The offset after the damaged entry that states `offset`. An entry of an old format states its last offset.
+///
+/// The header of a damaged batch counts only if its two counts agree, because a skip must not take sound records along.
+fn end_of(chunks: &[bytes::Bytes], offset: u64) -> u64 {
+    let headers = chunks.iter().flat_map(|chunk| {
+        let entries = std::iter::successors(Some(&chunk[..]), |rest| rest.get(Header::read(rest)?.bytes..));
+        entries.filter_map(Header::read)
+    });
+    let mut damaged = headers.filter(|header| header.base_offset.0 == offset && header.magic == 2);
+    let plausible = damaged.find(|header| header.last_offset_delta == header.record_count.wrapping_sub(1));
+    plausible.map_or(offset + 1, |header| header.next_offset().0)
 }
 
 /// Skips the records that the source has deleted. `bounds` has the start and the end of each partition.
@@ -209,9 +221,24 @@ fn out_of_range(
 ) -> Result<Page, String> {
     match bounds.as_ref().map_err(ToString::to_string)?.get(&wanted.partition) {
         Some(&(start, end)) if wanted.offset < start => {
-            Ok(Page { start: start as u64, batches: Vec::new(), next: start as u64, end: end.max(start) as u64 })
+            Ok(Page { start: start as u64, next: start as u64, end: end.max(start) as u64, ..Page::default() })
         }
         Some(&(_, end)) if wanted.offset > end => Err(shrunk(wanted.offset as u64, end.max(0) as u64)),
         _ => Err(format!("the source refuses the read at offset {}", wanted.offset)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::batch::{self, NewRecord, Numbering};
+
+    #[test]
+    fn a_damaged_batch_ends_where_its_header_says_only_if_its_counts_agree() {
+        let sound = batch::build(&vec![NewRecord::default(); 3], Numbering::NONE).bytes().clone();
+        let mut miscounted = sound.to_vec();
+        // The last byte of `last_offset_delta`.
+        miscounted[26] = 99;
+        assert_eq!([end_of(&[sound], 0), end_of(&[miscounted.into()], 0)], [3, 1]);
     }
 }

@@ -41,7 +41,7 @@ impl LastRecord {
             return Err(shrunk(next, page.end));
         }
         match page.batches.first().and_then(|batch| LastRecord::up_to(batch, self.offset)) {
-            Some(found) if found != self => Err(format!(
+            Some(found) if found.offset == self.offset && found != self => Err(format!(
                 "the source has another record at offset {} than the import has read: the source has gone back in \
                  time; run `polylog link promote --force` to keep the local topic, or delete it to import it again",
                 self.offset

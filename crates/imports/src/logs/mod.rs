@@ -13,6 +13,7 @@
 //! | `source.rs` | the other broker's interface |
 //! | `topics.rs` | the local topic of each source topic, and the cut-over |
 //! | `records.rs`, `batches.rs` | reading and storing records |
+//! | `validation.rs` | the records that this broker cannot store, and their skips |
 //! | `positions.rs` | the groups' positions |
 //! | `history.rs` | whether the source has gone back in time |
 //! | `status.rs` | lag, and the report |
@@ -21,7 +22,8 @@
 //!
 //! Invariants:
 //! 1. Below its cut, an offset names the same record here and at the source, or no record.
-//! 2. Each committed record of the source is stored here once. The kernel holds the position of every lane.
+//! 2. Each committed record of the source is stored here once, unless an operator has skipped that record. The kernel
+//!    holds the position of every lane.
 //! 3. A group's position never lies beyond the records that have kept their offsets.
 //! 4. A fault of one topic, lane or group stops nothing else, but the fault holds a planned cut-over back.
 
@@ -32,12 +34,14 @@ mod records;
 pub mod source;
 mod status;
 mod topics;
+mod validation;
 
 pub use positions::{Commit, Stored};
 pub use records::WAVE_COMMANDS_MAX;
 
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
+use model::compression::Codec;
 use model::glob;
 use node::links::{Local, Runner};
 use service_links::definitions::{Kind, Order};
@@ -68,6 +72,9 @@ pub trait Dialect {
 
     /// The settings of the local topic. `current` is `None` for a new topic.
     fn settings(&self, current: Option<&TopicSettings>, topic: &SourceTopic) -> Result<TopicSettings, String>;
+
+    /// The codec in which a local topic stores the batches of this protocol. `None` keeps each batch's codec.
+    fn codec(settings: &TopicSettings) -> Option<Codec>;
 
     /// A group's positions at this broker.
     async fn positions(&self, local: &mut Local, group: &str) -> Result<Stored, String>;

@@ -4,20 +4,20 @@
 //! Owns: the cursor of each lane. Must not know: the source's protocol.
 //! Bounds: one read is in memory, with [`WAVE_COMMANDS_MAX`] of its lanes in flight. The next read waits for both.
 
-use super::batches::dense;
 use super::history::{self, LastRecord};
-use super::source::{Backlog, Page, Remote, Source, SourceTopic, Wanted};
+use super::source::{Backlog, Page, Refusal, Remote, Source, SourceTopic, Wanted};
 use super::topics::{TopicProgress, answer, new_id};
+use super::validation::{self, Validator};
 use super::{Dialect, Import, ROUND_WAIT, THREAD_FAILED, progress_entry, unexpected};
 use bytes::Bytes;
 use kernel::api::command::{DeclareTopic, Describe};
-use kernel::api::error::DeclareError;
+use kernel::api::error::{DeclareError, PublishError};
 use kernel::api::lease::{LedgerAction, Manage, Start};
 use kernel::catalog::Placement;
 use kernel::mirror::ancestry::HistoryId;
 use kernel::mirror::{self, copies, logs};
 use kernel::{Command, Reply};
-use model::batch::Header;
+use model::batch::{Batch, Header};
 use model::{Offset, RequestId, TopicId};
 use service_links::definitions::Order;
 use std::time::{Duration, Instant};
@@ -27,6 +27,8 @@ pub const WAVE_COMMANDS_MAX: usize = 256;
 const COPIED_BATCHES_MAX: usize = 256;
 /// The pause of a lane after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause of a lane at a refused record, which each try reads again, and which may be large.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 /// The pause of a round without a due lane, after which orders and inventories get another look.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const GONE: &str = "the local topic is gone";
@@ -46,6 +48,8 @@ pub struct Cursor {
     /// The local partition has everything that the lane had at this wall-clock time.
     pub level_ms: Option<u64>,
     pub error: Option<String>,
+    /// The record at which the lane has stopped. `error` then has the same reason.
+    pub refusal: Option<Refusal>,
     /// The source no longer offers this lane.
     pub is_retired: bool,
     /// The source has shown the lane's last imported record since the start, and since the last error.
@@ -58,6 +62,12 @@ struct Sent {
     page: Page,
     /// Each command, with the offset that follows its records, and their count and size.
     steps: Vec<Step>,
+}
+
+/// The reason why a lane stands still.
+enum Stop {
+    Error(String),
+    Refused(Refusal),
 }
 
 struct Step {
@@ -78,6 +88,7 @@ impl Cursor {
             copied,
             level_ms: None,
             error: None,
+            refusal: None,
             is_retired: false,
             is_verified: false,
             due,
@@ -88,9 +99,19 @@ impl Cursor {
         self.end.unwrap_or(0).saturating_sub(self.next)
     }
 
-    fn fail(&mut self, why: String) {
+    fn fail(&mut self, stop: Stop) {
+        let (why, refusal, pause) = match stop {
+            Stop::Error(why) => (why, None, RETRY_PAUSE),
+            Stop::Refused(refusal) => (refusal.reason.clone(), Some(refusal), REFUSAL_PAUSE),
+        };
         self.is_verified = false;
-        (self.error, self.due) = (Some(why), Instant::now() + RETRY_PAUSE);
+        (self.error, self.refusal, self.due) = (Some(why), refusal, Instant::now() + pause);
+    }
+}
+
+impl From<String> for Stop {
+    fn from(why: String) -> Stop {
+        Stop::Error(why)
     }
 }
 
@@ -106,7 +127,13 @@ impl<D: Dialect> Import<D> {
         let wait = if self.served_last.is_some() { Duration::ZERO } else { ROUND_WAIT };
         let is_draining = self.is_draining();
         let began_ms = self.local.now().wall_ms;
-        let read = reader.ask(move |source| (source.read(&wanted, wait), wanted));
+        let validators = Vec::from_iter(wanted.iter().zip(&places).map(|(one, index)| self.validator(one, *index)));
+        // Decompression can take seconds, so it runs on the source's thread.
+        let read = reader.ask(move |source| {
+            let mut pages = source.read(&wanted, wait);
+            validation::validate_all(&mut pages, &validators);
+            (pages, wanted)
+        });
         let (pages, wanted) = tokio::select! {
             read = read => read.map_err(|_| THREAD_FAILED)?,
             // A dead source must not delay a forced promotion.
@@ -123,7 +150,7 @@ impl<D: Dialect> Import<D> {
                     match last.verify(page, cursor.next) {
                         // A read that is full of other lanes brings nothing for this one.
                         Ok(()) => cursor.is_verified = page.next > wanted.offset,
-                        Err(why) => cursor.fail(why),
+                        Err(why) => cursor.fail(why.into()),
                     }
                     continue;
                 }
@@ -136,10 +163,10 @@ impl<D: Dialect> Import<D> {
             for (wanted, index, sent) in wave {
                 let stored = match sent {
                     Ok(sent) => self.settle(wanted, index, sent, (is_draining, began_ms)).await,
-                    Err(why) => Err(why),
+                    Err(why) => Err(why.into()),
                 };
-                if let Err(why) = stored {
-                    self.cursor(&wanted.topic.name, index).fail(why);
+                if let Err(stop) = stored {
+                    self.cursor(&wanted.topic.name, index).fail(stop);
                 }
             }
         }
@@ -160,6 +187,25 @@ impl<D: Dialect> Import<D> {
         let cursor = self.topics.get(topic)?.cursors.get(index).filter(|cursor| !cursor.is_verified)?;
         // A local topic that an operator has deleted begins again before its last record.
         self.last_records.get(&history::key(topic, index)).copied().filter(|last| last.offset < cursor.next)
+    }
+
+    /// `None` for a read that only compares the lane's last record, and stores nothing.
+    fn validator(&self, wanted: &Wanted, index: usize) -> Option<Validator> {
+        let source = &wanted.topic;
+        if self.unverified(&source.name, index).is_some() {
+            return None;
+        }
+        let progress = &self.topics[&source.name].progress;
+        let skipped = self.runner.link().skipped.iter();
+        let skipped = skipped.filter(|record| record.topic_id == progress.id && record.partition as usize == index);
+        let skipped = skipped.map(|record| record.offset..record.offset.saturating_add(record.offset_count));
+        let topic = match &source.backlog {
+            Some(backlog) => self.local.catalog().by_name(self.local.ctx(), &backlog.target).cloned(),
+            None => self.local_topic(progress),
+        };
+        let settings = topic.as_ref().map(|topic| &topic.settings);
+        let validator = Validator::new(wanted.offset, skipped.collect(), settings.and_then(D::codec));
+        Some(if progress.cuts.is_some() { validator.for_copies(settings) } else { validator })
     }
 
     /// The cursors of the lanes that have none yet.
@@ -238,7 +284,7 @@ impl<D: Dialect> Import<D> {
             }
             if let Some(left) = page.batches.get(COPIED_BATCHES_MAX).and_then(|batch| Header::read(batch)) {
                 page.batches.truncate(COPIED_BATCHES_MAX);
-                page.next = left.base_offset.0;
+                (page.next, page.refusal) = (left.base_offset.0, None);
             }
             steps = self.send_copies(source, index, &page)?;
         } else if page.next > cursor.next || page.start > cursor.start {
@@ -259,7 +305,8 @@ impl<D: Dialect> Import<D> {
     fn send_copies(&mut self, source: &SourceTopic, index: usize, page: &Page) -> Result<Vec<Step>, String> {
         let progress = &self.topics[&source.name].progress;
         let cursor = &self.topics[&source.name].cursors[index];
-        let batches = dense(page.batches.clone())?;
+        let batches = page.batches.iter().map(|bytes| Batch::check(bytes.clone(), usize::MAX));
+        let batches = batches.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
         let Some(at) = self.target(source, progress, index) else {
             // A backlog gets its topic with its first message.
             return if batches.is_empty() { Ok(Vec::new()) } else { Err(GONE.to_owned()) };
@@ -284,18 +331,18 @@ impl<D: Dialect> Import<D> {
     }
 
     /// Takes every reply of a page, and moves the lane's cursor. `read` tells when the read of the page began.
-    async fn settle(&mut self, wanted: &Wanted, index: usize, sent: Sent, read: (bool, u64)) -> Result<(), String> {
+    async fn settle(&mut self, wanted: &Wanted, index: usize, sent: Sent, read: (bool, u64)) -> Result<(), Stop> {
         let name = &wanted.topic.name;
         let Sent { page, steps } = sent;
         let (was_draining, began_ms) = read;
         let mut outcome = Ok(true);
         for step in steps {
             let reply = self.local.reply(step.request_id).await?;
-            if outcome == Ok(true) {
+            if matches!(outcome, Ok(true)) {
                 let is_copy = self.is_cut_over;
-                outcome = advance(self.cursor(name, index), reply, step.next, is_copy);
+                outcome = advance(self.cursor(name, index), reply, &step, is_copy);
             }
-            if outcome == Ok(true) {
+            if matches!(outcome, Ok(true)) {
                 self.counts.records_in += step.record_count;
                 self.counts.bytes_in += step.bytes;
             }
@@ -328,6 +375,7 @@ impl<D: Dialect> Import<D> {
         let cursor = self.cursor(name, index);
         cursor.is_verified = true;
         (cursor.next, cursor.start, cursor.end, cursor.error) = (page.next, page.start, Some(page.end), None);
+        cursor.refusal = None;
         cursor.goal = cursor.goal.or(Some(page.end)).filter(|_| was_draining);
         let newest_ms = page.batches.last().and_then(|batch| u64::try_from(Header::read(batch)?.max_timestamp_ms).ok());
         let level_ms = if page.next >= page.end { Some(began_ms) } else { newest_ms.map(|ms| ms.min(began_ms)) };
@@ -335,7 +383,7 @@ impl<D: Dialect> Import<D> {
         if page.next >= page.end || page.next == wanted.offset {
             cursor.due = Instant::now() + <D::Source as Source>::REST;
         }
-        Ok(())
+        page.refusal.map_or(Ok(()), |refusal| Err(Stop::Refused(refusal)))
     }
 
     /// Creates the local topic of a group's retries or dead letters, as the group's own consumers would.
@@ -383,18 +431,23 @@ impl<D: Dialect> Import<D> {
 }
 
 /// Applies one reply to its cursor. `Ok(false)` means that the kernel stands elsewhere, and the cursor has followed.
-fn advance(cursor: &mut Cursor, reply: Reply, next: u64, is_copy: bool) -> Result<bool, String> {
+fn advance(cursor: &mut Cursor, reply: Reply, step: &Step, is_copy: bool) -> Result<bool, Stop> {
     if is_copy {
         let (copied, is_stored) = match copy_answer(reply)? {
-            Ok(_) => (next, true),
+            Ok(_) => (step.next, true),
             Err(copies::Error::Position { stored }) => (stored.0, false),
-            Err(error) => return Err(error.to_string()),
+            Err(copies::Error::Refused(PublishError::Invalid(ref why))) if let Some(first) = why.violations.first() => {
+                // A copied batch has a record at each of its offsets.
+                let offset = step.next - step.record_count + u64::from(first.index);
+                return Err(Stop::Refused(Refusal { offsets: offset..offset + 1, reason: first.reason.to_string() }));
+            }
+            Err(error) => return Err(error.to_string().into()),
         };
         (cursor.copied, cursor.next) = (copied, cursor.next.max(copied));
         return Ok(is_stored);
     }
     let logs::Answer::Appended(mut results) = answer(reply)?.map_err(|error| error.to_string())? else {
-        return Err(unexpected());
+        return Err(unexpected().into());
     };
     match results.pop().ok_or_else(unexpected)? {
         Ok(_) => Ok(true),
@@ -402,7 +455,7 @@ fn advance(cursor: &mut Cursor, reply: Reply, next: u64, is_copy: bool) -> Resul
             cursor.next = next.0;
             Ok(false)
         }
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.to_string().into()),
     }
 }
 

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -99,12 +100,23 @@ pub struct Wanted {
 pub struct Page {
     /// The first offset that the source still has.
     pub start: u64,
-    /// Batches without a producer id, at the source's offsets, ascending, and none before [`Wanted::offset`].
+    /// Batches without a producer id, at the source's offsets, ascending. The first batch may begin before
+    /// [`Wanted::offset`].
     pub batches: Vec<Bytes>,
     /// The next offset to read. Each earlier offset outside `batches` names no record.
     pub next: u64,
     /// The offset after the source's last record, including open transactions.
     pub end: u64,
+    /// The record at `next`, if the import cannot pass that record.
+    pub refusal: Option<Refusal>,
+}
+
+/// A record that cannot be read or stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// One offset, or those of a whole batch whose records cannot be told apart.
+    pub offsets: Range<u64>,
+    pub reason: String,
 }
 
 /// The message for a source that has lost records which the import has read.

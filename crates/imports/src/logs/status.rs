@@ -4,9 +4,13 @@
 //! Must not know: how a cursor moves.
 
 use super::records::Cursor;
+use super::source::Refusal;
 use super::topics::Followed;
 use super::{Dialect, Import};
-use service_links::report::{PARTS_MAX, Part, Report, State};
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use ops::text::shell::quoted;
+use service_links::definitions::RefusedRecord;
+use service_links::report::{PARTS_MAX, Part, REFUSED_MAX, Report, State};
 
 impl Followed {
     /// The cursors that the link reads now, with their partitions.
@@ -66,6 +70,7 @@ impl<D: Dialect> Import<D> {
             part_count,
             parts,
             other_site: None,
+            refused: self.refused_records().take(REFUSED_MAX).collect(),
         };
         self.runner.report(|old| *old = report);
     }
@@ -74,14 +79,49 @@ impl<D: Dialect> Import<D> {
         self.topics.values().flat_map(Followed::live_cursors).map(|(_, cursor)| cursor)
     }
 
+    fn refused_records(&self) -> impl Iterator<Item = RefusedRecord> {
+        self.topics.iter().flat_map(|(name, followed)| {
+            followed.live_cursors().filter_map(|(index, cursor)| {
+                let Refusal { offsets, reason } = cursor.refusal.clone()?;
+                Some(RefusedRecord {
+                    topic: name.clone(),
+                    topic_id: followed.progress.id,
+                    partition: index as u32,
+                    offset: offsets.start,
+                    offset_count: offsets.end - offsets.start,
+                    reason,
+                })
+            })
+        })
+    }
+
     /// The faults of topics and lanes.
     fn problems(&self) -> impl Iterator<Item = String> {
         let saved = self.topics.iter().filter_map(|(name, followed)| Some((name, followed.problem.as_ref()?)));
         let of_lanes = self.topics.iter().flat_map(|(name, followed)| {
-            let failing = followed.live_cursors().filter_map(|(index, cursor)| Some((index, cursor.error.as_ref()?)));
+            let failing = followed.live_cursors().filter(|(_, cursor)| cursor.refusal.is_none());
+            let failing = failing.filter_map(|(index, cursor)| Some((index, cursor.error.as_ref()?)));
             failing.map(move |(index, why)| format!("topic {name}, partition {index}: {why}"))
         });
-        self.refused.iter().chain(saved).map(|(name, why)| format!("topic {name}: {why}")).chain(of_lanes)
+        let of_topics = self.refused.iter().chain(saved).map(|(name, why)| format!("topic {name}: {why}"));
+        self.refused_records().map(|record| self.advice(&record)).chain(of_topics).chain(of_lanes)
+    }
+
+    fn advice(&self, record: &RefusedRecord) -> String {
+        let RefusedRecord { topic, partition, offset, offset_count, reason, .. } = record;
+        // A report's text is cut at its end, where the command stands.
+        let reason = &reason[..reason.floor_char_boundary(255)];
+        let what = if *offset_count == 1 { "this record".to_owned() } else { format!("these {offset_count} records") };
+        let namespace = match self.runner.namespace() {
+            DEFAULT_NAMESPACE => String::new(),
+            other => format!(" --namespace {}", quoted(other)),
+        };
+        format!(
+            "topic {topic}, partition {partition}, offset {offset}: {reason}; to go on without {what}, run `polylog \
+             link skip {} --topic {} --partition {partition} --offset {offset}{namespace}`",
+            self.runner.definition().name,
+            quoted(topic),
+        )
     }
 
     /// The reason why the link carries nothing at all.
@@ -91,7 +131,8 @@ impl<D: Dialect> Import<D> {
             Ok(()) if self.cursors().any(|cursor| cursor.error.is_none()) => return None,
             Ok(()) => self.problems().next()?,
         };
-        Some(if self.is_promoted { format!("{why}; if the source has retired, delete the link") } else { why })
+        let may_have_retired = self.is_promoted && self.refused_records().next().is_none();
+        Some(if may_have_retired { format!("{why}; if the source has retired, delete the link") } else { why })
     }
 
     fn warning(&self) -> Option<String> {

@@ -16,6 +16,7 @@ use head_rocketmq::{Declared, Error, Settings, topics};
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
 use kernel::{Command, Reply};
+use model::compression::Codec;
 use model::{RequestId, TopicId};
 use node::links::{Local, Runner, Running};
 use serde::de::DeserializeOwned;
@@ -52,6 +53,10 @@ impl Dialect for RocketMq {
         let attributes = topic.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let is_ordered = topic.settings.contains_key(inventory::ORDER);
         topics::imported_settings(&self.settings, current, is_ordered, attributes).map_err(|error| error.to_string())
+    }
+
+    fn codec(_: &TopicSettings) -> Option<Codec> {
+        None
     }
 
     async fn positions(&self, local: &mut Local, group: &str) -> Result<Stored, String> {

@@ -6,8 +6,8 @@
 
 use super::READER_GROUP;
 use super::connection::{Connections, refusal};
-use crate::logs::batches::Packer;
-use crate::logs::source::{Inventory, Page, Source, Wanted, shrunk};
+use crate::logs::batches::{BATCH_BYTES_TARGET, Packer};
+use crate::logs::source::{Inventory, Page, Refusal, Source, Wanted, shrunk};
 use crate::logs::{Access, Choice};
 use contract::memory::ClientMemory;
 use head_rocketmq::message::{self, Message, Writer};
@@ -15,6 +15,7 @@ use head_rocketmq::properties::{CLUSTER, RETRY_TOPIC, UNIQUE_KEY};
 use head_rocketmq::remoting::wire::stored::{self, Decoded};
 use head_rocketmq::remoting::wire::{Frame, code};
 use head_rocketmq::{ORIGIN, Settings, ids};
+use model::compression::Compression;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,6 +45,8 @@ struct Reading {
     /// `None` before the first answer.
     page: Option<Page>,
     error: Option<String>,
+    /// A response has held an unreadable message. Pulls of one message each find that message.
+    pulls_singly: bool,
 }
 
 impl RocketMqSource {
@@ -71,9 +74,16 @@ impl RocketMqSource {
         if from > end {
             return Err(shrunk(from, end));
         }
-        let messages = stored::read(&response.body)
-            .map_err(|bad| format!("a message from offset {from} on cannot be read: {}", bad.why))?;
-        let page = reading.page.insert(Page { start, batches: Vec::new(), next: from.max(start), end });
+        let page = reading.page.insert(Page { start, next: from.max(start), end, ..Page::default() });
+        let messages = match stored::read(&response.body) {
+            Ok(messages) => messages,
+            Err(_) if !std::mem::replace(&mut reading.pulls_singly, true) => return Ok(true),
+            Err(bad) => {
+                let reason = format!("the message cannot be read: {}", bad.why);
+                page.refusal = Some(Refusal { offsets: page.next..page.next + 1, reason });
+                return Ok(false);
+            }
+        };
         for decoded in messages {
             if *bytes >= READ_BYTES_MAX {
                 return Ok(true);
@@ -122,7 +132,10 @@ impl Source for RocketMqSource {
     }
 
     fn read(&mut self, wanted: &[Wanted], _wait: Duration) -> Vec<Result<Page, String>> {
-        let fresh = |_| Reading { packer: Packer::new(ORIGIN), page: None, error: None };
+        let fresh = |_| {
+            let packer = Packer::new(ORIGIN, Compression::None, BATCH_BYTES_TARGET);
+            Reading { packer, page: None, error: None, pulls_singly: false }
+        };
         let mut readings: Vec<Reading> = wanted.iter().map(fresh).collect();
         let mut lines = BTreeMap::<&String, VecDeque<usize>>::new();
         for (at, Wanted { topic, lane, .. }) in wanted.iter().enumerate() {
@@ -138,8 +151,8 @@ impl Source for RocketMqSource {
             for (address, line) in &mut lines {
                 let wave: Vec<usize> = line.drain(..line.len().min(WAVE_PULLS_MAX)).collect();
                 let is_full = bytes >= READ_BYTES_MAX;
-                let pulls =
-                    wave.iter().map(|at| pull(&wanted[*at], &readings[*at], if is_full { 1 } else { PULL_COUNT_MAX }));
+                let count_max = |at: usize| if is_full || readings[at].pulls_singly { 1 } else { PULL_COUNT_MAX };
+                let pulls = wave.iter().map(|at| pull(&wanted[*at], &readings[*at], count_max(*at)));
                 let responses = match self.connections.call(address, pulls.collect()) {
                     Ok(responses) => responses,
                     Err(why) => {
@@ -148,7 +161,10 @@ impl Source for RocketMqSource {
                     }
                 };
                 for (at, response) in wave.into_iter().zip(responses) {
+                    // Without one single pull, a slow source would never get past an unreadable response.
+                    let pulled_singly = readings[at].pulls_singly;
                     match self.take(&wanted[at], &response, &mut readings[at], &mut bytes) {
+                        Ok(true) if readings[at].pulls_singly && !pulled_singly => line.push_back(at),
                         Ok(true) if bytes < READ_BYTES_MAX && began.elapsed() < READ_TIME_MAX => line.push_back(at),
                         Ok(_) => {}
                         Err(why) => readings[at].error = Some(why),
@@ -158,7 +174,7 @@ impl Source for RocketMqSource {
             lines.retain(|_, line| !line.is_empty());
         }
         // An error after some records comes again in the next read.
-        let outcome = |Reading { packer, page, error }| match page {
+        let outcome = |Reading { packer, page, error, .. }| match page {
             Some(page) => Ok(Page { batches: Packer::finish(packer), ..page }),
             None => Err(Option::unwrap_or_default(error)),
         };

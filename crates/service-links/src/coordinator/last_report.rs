@@ -77,6 +77,7 @@ impl LastReport {
         let mut state_us = age_us(self.since_us);
         let silent_us = age_us(self.last_seen_us.max(self.since_us));
         let awaits_report = report.state.is_working() || (report.state == State::Connecting && link.is_accepted());
+        report.refused.retain(|record| !link.skipped.contains(record));
         if link.is_paused {
             (report.state, report.error) = (State::Paused, None);
         } else if awaits_report && silent_us > SILENCE_US_MAX {

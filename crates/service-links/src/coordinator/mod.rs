@@ -10,7 +10,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use crate::definitions::{Definition, Kind, Link, NAME_BYTES_MAX, Order, PER_NAMESPACE_MAX, Tls};
+use crate::definitions::{Definition, Kind, Link, NAME_BYTES_MAX, Order, PER_NAMESPACE_MAX, SKIPPED_MAX, Tls};
 use crate::report::cut;
 use crate::requests::{Answer, Change, MET, PROGRESS_BYTES_MAX, REPORT, REQUEST, Refusal, Request, Runner};
 use crate::requests::{Shown, Verb, json};
@@ -180,8 +180,23 @@ impl Links {
                 return conflict("the link is paused; resume the link first");
             }
             Verb::Order(order) => link.order = order,
+            Verb::Skip { topic, partition, offset } => {
+                let refused = entry.last_report.status(turn.now, &link).report.refused;
+                match refused.into_iter().find(|record| record.is_at(&topic, partition, offset)) {
+                    Some(_) if link.skipped.len() >= SKIPPED_MAX => {
+                        let why =
+                            format!("the link has skipped {SKIPPED_MAX} records; mend the cause, or trim the source");
+                        return Err(Refusal::Full(why));
+                    }
+                    Some(record) => link.skipped.push(record),
+                    None if link.skipped.iter().any(|record| record.is_at(&topic, partition, offset)) => {}
+                    None => return conflict("the link has not stopped at this record; its status names the record"),
+                }
+            }
         }
-        let restarts = link.is_paused != entry.link.is_paused || link.definition != entry.link.definition;
+        let restarts = link.is_paused != entry.link.is_paused
+            || link.definition != entry.link.definition
+            || link.skipped != entry.link.skipped;
         link.revision += u64::from(restarts);
         if restarts && let Some(entry) = self.entries.get_mut(key) {
             entry.last_report.restart(turn.now);
@@ -244,7 +259,8 @@ impl Links {
         if entry.is_none_or(|entry| entry.link != link) {
             let pair = key.put(&link);
             // A pause or an order must work without room, and adds only a few bytes.
-            if entry.is_none_or(|entry| entry.link.definition != link.definition) {
+            if entry.is_none_or(|entry| entry.link.definition != link.definition || entry.link.skipped != link.skipped)
+            {
                 let memory_bytes = |link: &Link| store::memory_bytes(&pair.key, &json(link));
                 self.check_capacity(
                     turn.capacity,
@@ -269,7 +285,16 @@ impl Links {
 }
 
 fn new_link(now: Now, id: u64, definition: Definition) -> Link {
-    Link { id, revision: 0, created_ms: now.wall_ms, definition, is_paused: false, is_finished: false, order: None }
+    Link {
+        id,
+        revision: 0,
+        created_ms: now.wall_ms,
+        definition,
+        is_paused: false,
+        is_finished: false,
+        order: None,
+        skipped: Vec::new(),
+    }
 }
 
 fn list<'a>(now: Now, entries: impl Iterator<Item = (&'a Key, &'a Entry)>) -> Answer {

@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 
 const LINK: u8 = 0;
 const PROGRESS: u8 = 1;
-/// A link's entry and its largest report: three texts of 1 KiB, and 20 names.
+/// A link's entry and its largest report: three texts of 1 KiB, and 20 names. Only a stopped import exceeds this, by
+/// 2 KiB of refused records.
 const LINK_BYTES: u64 = 10 * 1024;
 /// An entry in a map, and two allocations.
 const PROGRESS_BYTES: u64 = 96;

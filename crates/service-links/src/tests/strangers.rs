@@ -44,8 +44,16 @@ fn dialled(direction: Direction) -> End {
     let topics = vec![NamePair { local: "shared.*".into(), remote: "*".into() }];
     let kind = Kind::Copy(Copying { direction, topics, hops_max: 1 });
     let definition = Definition { name: "dr".into(), kind, remote: Some(Remote::default()), local_user: None };
-    let link =
-        Link { id: 1, revision: 0, created_ms: 0, definition, is_paused: false, is_finished: false, order: None };
+    let link = Link {
+        id: 1,
+        revision: 0,
+        created_ms: 0,
+        definition,
+        is_paused: false,
+        is_finished: false,
+        order: None,
+        skipped: Vec::new(),
+    };
     let mut end = End::dial(&peer(), Site::default(), Arc::new(client()), link, None);
     feed(&mut end, &[Frame::Welcome { version: 1, site: Site { id: SiteId([2; 16]), ..Site::default() } }]);
     end

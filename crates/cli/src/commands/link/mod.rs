@@ -31,6 +31,13 @@ const COLUMNS: &[Shown] = &[
     (Column::Text("OTHER SIDE"), "other_side"),
 ];
 const PART_COLUMNS: &[Shown] = &[(Column::Text("TOPIC OR QUEUE"), "name"), (Column::Number("LAG"), "lag_records")];
+const SKIPPED_COLUMNS: &[Shown] = &[
+    (Column::Text("SKIPPED IN TOPIC"), "topic"),
+    (Column::Number("PARTITION"), "partition"),
+    (Column::Number("OFFSET"), "offset"),
+    (Column::Number("RECORDS"), "offset_count"),
+    (Column::Text("REASON"), "reason"),
+];
 
 #[derive(Subcommand, Debug)]
 pub enum LinkCommand {
@@ -46,6 +53,8 @@ pub enum LinkCommand {
     Pause(Named),
     /// Continue a paused link
     Resume(Named),
+    /// Let an import go on without a record that this broker cannot store
+    Skip(Skip),
     /// Make this site the home without a loss, or cut an import over
     Switch(moves::Switch),
     /// Make this site the home although the other side is gone
@@ -84,6 +93,25 @@ pub struct Delete {
     it: Named,
 }
 
+#[derive(Args, Debug)]
+#[command(override_usage = "polylog link skip [OPTIONS] <NAME>\n         --topic <NAME> --partition <N> --offset <N>")]
+pub struct Skip {
+    /// The record's topic, as `link status` names it
+    #[arg(long, value_name = "NAME")]
+    topic: String,
+    /// The record's partition
+    #[arg(long, value_name = "N")]
+    partition: u32,
+    /// The record's offset at the source
+    #[arg(long, value_name = "N")]
+    offset: u64,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    it: Named,
+}
+
 impl LinkCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
@@ -97,6 +125,10 @@ impl LinkCommand {
             LinkCommand::Wait(wait) => wait.run(),
             LinkCommand::Pause(it) => it.call("POST", "/pause", Some(json!({}))).and_then(|_| it.say("paused")),
             LinkCommand::Resume(it) => it.call("POST", "/resume", Some(json!({}))).and_then(|_| it.say("resumed")),
+            LinkCommand::Skip(Skip { topic, partition, offset, it, .. }) => {
+                it.call("POST", "/skip", Some(json!({ "topic": topic, "partition": partition, "offset": offset })))?;
+                it.say("goes on")
+            }
             LinkCommand::Switch(switch) => switch.run(),
             LinkCommand::Promote(promote) => promote.run(),
             LinkCommand::Orphans(command) => command.run(),
@@ -214,7 +246,9 @@ fn show(place: &InNamespace, link: &Link) -> Result<(), CommandError> {
         ("last error", past_error.unwrap_or_default()),
     ];
     let parts: Vec<Value> = link.parts.iter().filter(|part| part.lag_records > 0).map(|part| json!(part)).collect();
-    let texts = std::iter::once(details(lines)).chain((!parts.is_empty()).then(|| table(&parts, PART_COLUMNS)));
+    let skipped: Vec<Value> = link.skipped.iter().map(|record| json!(record)).collect();
+    let tables = [(parts, PART_COLUMNS), (skipped, SKIPPED_COLUMNS)].into_iter().filter(|(rows, _)| !rows.is_empty());
+    let texts = std::iter::once(details(lines)).chain(tables.map(|(rows, columns)| table(&rows, columns)));
     Output::new(place.api.json).document_or_texts(link, texts)
 }
 

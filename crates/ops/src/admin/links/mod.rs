@@ -31,11 +31,12 @@ pub(super) use site::ask_logs;
 
 use super::error::optional;
 use super::listing::{Key, Selector};
+use super::loss::Loss;
 use super::{Admin, AdminError, ErrorKind, Page, Query, Result, Right, Saved, Scope};
 use model::format::Format;
 use service_links::definitions::check_name;
 use service_links::requests::{Answer, Refusal, Request, Shown, Verb};
-use shapes::{Link, LinkDefinition};
+use shapes::{Link, LinkDefinition, LinkSkip};
 use std::fmt::Display;
 
 impl Admin {
@@ -91,6 +92,25 @@ impl Admin {
 
     pub async fn resume_link(&self, namespace: &str, name: &str) -> Result<()> {
         self.control_link(namespace, name, Verb::Resume, "resumed").await
+    }
+
+    /// Lets an import go on without the record at which a partition has stopped. The source keeps the record.
+    ///
+    /// # Errors
+    /// `Conflict` for a record that the link's status does not name, and before the upgrade to format 5.
+    pub async fn skip_link_record(&self, namespace: &str, name: &str, skip: LinkSkip) -> Result<()> {
+        self.enter_links(namespace)?;
+        self.require_format(Format::V5, "skipping a record")?;
+        let LinkSkip { topic, partition, offset } = skip;
+        let change = format!("skipped offset {offset} of topic {topic}, partition {partition}");
+        self.control_link(namespace, name, Verb::Skip { topic, partition, offset }, &change).await
+    }
+
+    /// The records that [`Admin::skip_link_record`] would leave at the source.
+    pub async fn link_skip_loss(&self, namespace: &str, name: &str, skip: LinkSkip) -> Result<Loss> {
+        let refused = find(&self.enter_links(namespace)?, name).await?.status.report.refused;
+        let named = refused.iter().find(|record| record.is_at(&skip.topic, skip.partition, skip.offset));
+        Ok(Loss { skipped: named.map_or(0, |record| record.offset_count), ..Loss::default() })
     }
 
     /// Deletes no record, and changes no role: a mirror stays read-only until its promotion.

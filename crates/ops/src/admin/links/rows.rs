@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Joins a link's status with its namespace's role. Must not know: who may see a row.
 
-use super::shapes::{Link, LinkDirection, LinkOrder, LinkPart, LinkState, OtherSite, SiteRole};
+use super::shapes::{Link, LinkDirection, LinkOrder, LinkPart, LinkRecord, LinkState, OtherSite, SiteRole};
 use super::{ask, count_orphans, definitions, may_have_links};
 use crate::admin::host::Host;
 use crate::admin::{AdminError, Result, Scope};
 use kernel::{Catalog, mirror};
 use model::NamespaceId;
-use service_links::definitions::{Kind, Order};
+use service_links::definitions::{Kind, Order, RefusedRecord};
 use service_links::report::{self, State, Status};
 use service_links::requests::{Answer, Request, Shown};
 use std::collections::BTreeMap;
@@ -100,6 +100,13 @@ pub(super) fn link(catalog: &Catalog, namespace: &str, shown: Shown) -> Link {
     };
     let (last_error, last_error_ms) = last_error.unzip();
     let part = |report::Part { name, lag_records }| LinkPart { name, lag_records };
+    let record = |it: &RefusedRecord| LinkRecord {
+        topic: it.topic.clone(),
+        partition: it.partition,
+        offset: it.offset,
+        offset_count: it.offset_count,
+        reason: it.reason.clone(),
+    };
     Link {
         namespace: namespace.to_owned(),
         name: link.definition.name.clone(),
@@ -124,6 +131,8 @@ pub(super) fn link(catalog: &Catalog, namespace: &str, shown: Shown) -> Link {
         bytes_out: report.counts.bytes_out,
         missed_records: report.counts.missed_records,
         missed_at_ms: missed_ms,
+        refused: report.refused.iter().map(record).collect(),
+        skipped: link.skipped.iter().map(record).collect(),
         part_count: report.part_count,
         parts: report.parts.into_iter().map(part).collect(),
         role: site_status.map(|site_status| role_word(site_status.role)),

@@ -182,6 +182,12 @@ pub struct Link {
     pub missed_records: u64,
     /// The time of the latest such loss, in Unix milliseconds.
     pub missed_at_ms: Option<u64>,
+    /// For an import: up to 4 records that this broker cannot store. Each stops its partition until a skip.
+    #[serde(default)]
+    pub refused: Vec<LinkRecord>,
+    /// For an import: every record that an operator has skipped, the oldest skip first.
+    #[serde(default)]
+    pub skipped: Vec<LinkRecord>,
     /// The number of topics and queues that the link carries.
     pub part_count: u64,
     /// Up to 20 topics and queues, the most lagging ones first.
@@ -209,6 +215,33 @@ pub struct LinkPart {
     pub name: String,
     /// The records that the target lacks.
     pub lag_records: u64,
+}
+
+/// A record of an import's source that this broker cannot store.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LinkRecord {
+    /// The topic's name at the source.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The offset at the source.
+    pub offset: u64,
+    /// 1, or the offsets of a whole batch whose records cannot be told apart.
+    pub offset_count: u64,
+    /// The reason why this broker cannot store the record.
+    pub reason: String,
+}
+
+/// Names one of a link's `refused` records.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkSkip {
+    /// The topic's name at the source.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The offset at the source.
+    pub offset: u64,
 }
 
 /// The site at the other end of a link.

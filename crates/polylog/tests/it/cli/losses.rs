@@ -59,6 +59,7 @@ const LOSSES: &str = r#"
     end_mqtt_session     | DELETE /v1/mqtt/sessions/valve?preview=true | "deleted":1
     delete_mqtt_retained | DELETE /v1/mqtt/retained?filter=cmd&preview=true           | "deleted":1
     take                 | POST /v1/queues/q/take?preview=true {"settlement":"ack"}   | "deleted":1
+    skip_link_record     | POST /v1/links/old/skip?preview=true {"topic":"t","partition":0,"offset":0} | "skipped":0
     release_orphans      | POST /v1/orphans/release?preview=true {"ids":[]}           | "deleted":0"#;
 
 const PRUNE: &str = r#"{"prune":true,"definitions":{"polylog_definitions":1,"namespaces":[]}}"#;
@@ -83,6 +84,7 @@ const OBJECTS: &str = r#"
     POST /v1/queues/q/take {"settlement":"reject"}
     PUT /v1/triggers/on {"topic":"t","targets":[{"queue":"dead"}]}
     POST /v1/triggers/on/pause {}
+    PUT /v1/links/old {"kind":"kafka","addresses":["127.0.0.1:9"],"topics":["t"],"paused":true}
     PUT /v1/webhooks/hook {"url":"http://127.0.0.1:1/"}
     POST /v1/webhooks/hook/test"#;
 

@@ -4,10 +4,12 @@
 use crate::support::kafka_client::Client;
 use crate::support::process::{Node, TestDir, polylog, until};
 use crate::support::rocketmq_client::{RocketMqClient, request};
+use crate::support::stand_in::call;
 use head_rocketmq::remoting::wire::stored;
 use kafka_client::Config;
 use kafka_client::groups::Committer;
-use serde_json::Value;
+use model::compression::Compression;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 const QUERY_BY_KEY: i32 = 12;
@@ -171,4 +173,83 @@ fn a_forced_promotion_leaves_a_gap_and_a_deleted_link_frees_its_topics() {
     assert!(new.try_produce("u", &[b"early"]).is_err());
     target.run("link delete other --yes");
     assert_eq!(new.produce("u", &[b"new"]), 1);
+}
+
+/// Waits until the link stops at `offset` of the topic `t`, and runs the command that the status gives.
+fn skip(target: &Target, offset: u64, reason: &str) {
+    until(|| target.status()["refused"][0]["offset"] == offset);
+    let error = target.status()["error"].as_str().unwrap().to_owned();
+    assert!(
+        error.starts_with(&format!("topic t, partition 0, offset {offset}: ")) && error.contains(reason),
+        "{error}"
+    );
+    let request = |offset: u64, query: &str| {
+        let body = json!({ "topic": "t", "partition": 0, "offset": offset });
+        call(target.node.http, "guest:guest", &format!("POST /v1/links/old/skip{query} {body}"))
+    };
+    assert_eq!(request(offset + 1, "").0, 409, "the next record is sound");
+    assert_eq!(request(offset, "?preview=true").1["skipped"], 1);
+    target.run(&format!("{} --yes", error.split('`').nth(1).unwrap().strip_prefix("polylog ").unwrap()));
+    target.node.logged(&[
+        ("target", "audit"),
+        ("object", "link old"),
+        ("message", &format!("skipped offset {offset}")),
+    ]);
+    assert_eq!(request(offset, "").0, 204, "a repeat succeeds");
+}
+
+#[test]
+fn an_import_takes_the_topics_codec_and_skips_exactly_the_refused_records_of_a_batch() {
+    let dir = TestDir::new();
+    let mut target = Target::start();
+    let source = Node::start(&dir.data());
+    let mut old = Client::connect(source.kafka);
+    old.make_topic("t");
+    old.produce("t", &[b"0"]);
+    run(&source, "topic alter t -c compression.type=gzip");
+    target.run(&format!("link create old --kind kafka --from {} --topic t", source.kafka));
+    target.run("link switch old --yes");
+    let mut reader = admin(target.node.kafka);
+    let wanted = [kafka_client::batches::Wanted { topic: &reader.topic("t").unwrap(), partition: 0, offset: 0 }];
+    let stored = reader.fetch(&wanted, std::time::Duration::ZERO).remove(0).unwrap().records.0.remove(0);
+    assert_eq!(model::batch::Header::read(&stored).unwrap().compression(), Some(Compression::Gzip));
+
+    let schema = json!({ "schemaType": "JSON", "schema": r#"{"type":"number"}"# });
+    assert_eq!(
+        call(target.node.http, "guest:guest", &format!("POST /registry/subjects/t-value/versions {schema}")).0,
+        200
+    );
+    target.run("topic alter t -c compression.type=uncompressed -c max.message.bytes=1000 -c schema.validation=full");
+    // A read that has begun still has the topic's former settings.
+    target.kill_and_start(|| {
+        old.produce("t", &[b"1", &[b'7'; 2_000], b"3", b"text", b"5"]);
+    });
+    skip(&target, 2, "the limit is 1000");
+    skip(&target, 4, "JSON");
+    until(|| records(&target.node, "t") == "0=0,1=1,2=3,3=5,");
+    target.kill_and_start(|| {
+        old.produce("t", &[b"6"]);
+    });
+    until(|| records(&target.node, "t") == "0=0,1=1,2=3,3=5,4=6,");
+    let skipped = target.status()["skipped"].clone();
+    assert_eq!([&skipped[0]["offset"], &skipped[1]["offset"], &skipped[2]], [&json!(2), &json!(4), &Value::Null]);
+    assert!(target.run("link status old").contains("the limit is 1000"));
+}
+
+#[test]
+fn an_import_from_rocketmq_skips_a_refused_message_too() {
+    let dir = TestDir::new();
+    let target = Target::start();
+    let source = Node::start(&dir.data());
+    let mut old = RocketMqClient::connect(&source);
+    old.ok(&request(PUT_TOPIC, "topic=t readQueueNums=1 writeQueueNums=1 perm=6"));
+    let address = source.ready["rocketmq"][0]["address"].as_str().unwrap();
+    target.run(&format!("link create old --kind rocketmq --from {address} --topic t"));
+    target.run("link switch old --yes");
+    target.run("topic alter t -c max.message.bytes=1000");
+    for body in ["a", &"x".repeat(2_000), "c"] {
+        old.send("topic=t", "UNIQ_KEY=A1", body);
+    }
+    skip(&target, 1, "the limit is 1000");
+    until(|| records(&target.node, "t") == "0=a,1=c,");
 }
