@@ -162,6 +162,8 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     succeeded.insert(json!("change_peers").to_string());
     // A rotation needs a key, as in `polylog/encryption.rs`.
     succeeded.insert(json!("rotate_keys").to_string());
+    // A skip needs an import that has stopped at a record, as in `imports/logs.rs`.
+    succeeded.insert(json!("skip_link_record").to_string());
     let mut binding = String::new();
     let mut device = None;
     for line in include_str!("../testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
