@@ -34,11 +34,12 @@ mod parent;
 mod remote;
 mod terminal;
 
+pub use commands::link::access::{OTHER_SIDE, RemoteAccess};
 pub use commands::settings::SettingsCommand;
 pub use commands::{Command, OVERVIEW, ready};
 pub use parent::Parent;
 pub use remote::contexts::parse_arguments;
-pub use terminal::output::{Column, Progress, Table};
+pub use terminal::output::{Column, Output, Progress, Table, plain};
 
 use std::net::{Ipv4Addr, SocketAddr};
 

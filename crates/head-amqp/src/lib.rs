@@ -8,6 +8,7 @@
 
 pub mod admin;
 pub mod connection;
+pub mod dry_run;
 pub mod errors;
 mod head;
 pub mod json;

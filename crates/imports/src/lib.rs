@@ -4,6 +4,7 @@
 //! Must not know: how a node stores, starts or shows a link.
 
 mod backlog;
+pub mod check;
 pub mod kafka;
 mod logs;
 pub mod mqtt;

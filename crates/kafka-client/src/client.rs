@@ -70,6 +70,11 @@ impl Client {
         self.bootstrap.call(request)
     }
 
+    /// Like [`Client::call`], to the broker with this id of the latest metadata.
+    pub fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response, ClientError> {
+        self.broker(id)?.call(request)
+    }
+
     /// Returns the connection to a broker, opening it on first use. A single-broker cluster reuses the bootstrap
     /// connection, so an unreachable advertised address does no harm.
     pub(crate) fn broker(&mut self, id: i32) -> Result<&mut Connection, ClientError> {

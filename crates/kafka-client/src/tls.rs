@@ -37,6 +37,12 @@ impl Tls {
     pub fn of_config(config: Arc<ClientConfig>, server_name: Option<String>) -> Tls {
         Tls { config, server_name }
     }
+
+    /// Replaces the name that every certificate must have.
+    #[must_use]
+    pub fn with_server_name(self, server_name: Option<String>) -> Tls {
+        Tls { server_name, ..self }
+    }
 }
 
 /// Reads the authorities that the operating system trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace that store.

@@ -51,6 +51,7 @@ links! {
     LINKS "two-sites" "",
     LOG_STORES "log-stores" "",
     MESSAGES "messages" "",
+    MIGRATE "cli" "#checking-a-broker-before-a-move",
     NODES "cli" "#nodes-and-shards",
     PERMISSIONS "permissions" "",
     POLICIES "amqp" "#policies",

@@ -18,7 +18,7 @@ mod exchange;
 mod flags;
 mod group;
 mod kept;
-mod link;
+pub mod link;
 mod log_store;
 mod message;
 mod mosquitto_acl;

@@ -53,6 +53,7 @@ pub struct Request<'a> {
 
 pub struct Answer {
     pub status: u16,
+    is_json: bool,
     /// The target of a redirect.
     pub location: Option<String>,
     pub body: Vec<u8>,
@@ -144,6 +145,16 @@ impl Http {
 
     /// Returns the answer, whatever its status.
     pub fn ask(&self, request: &Request<'_>, credentials: Option<&Credentials>) -> Result<Answer, ureq::Error> {
+        let answer = self.ask_other(request, credentials)?;
+        // A server that answers without JSON is probably no node, and so has no documents.
+        if answer.is_json {
+            crate::docs::remember_node(&self.address);
+        }
+        Ok(answer)
+    }
+
+    /// Like [`Http::ask`], for a server that is no node of Polylog.
+    pub fn ask_other(&self, request: &Request<'_>, credentials: Option<&Credentials>) -> Result<Answer, ureq::Error> {
         let mut head = http::Request::builder().method(request.method).uri(format!("{}{}", self.address, request.path));
         if let Some(credentials) = credentials {
             head = head.header(header::AUTHORIZATION, authorization(credentials));
@@ -155,13 +166,10 @@ impl Http {
             Some(json) => self.agent.run(head.header(header::CONTENT_TYPE, "application/json").body(json)?),
             None => self.agent.run(head.body(())?),
         }?;
-        // A server that answers without JSON is probably no node, and so has no documents.
-        if response.body().mime_type().is_some_and(|media_type| media_type.ends_with("json")) {
-            crate::docs::remember_node(&self.address);
-        }
         let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
         Ok(Answer {
             status: response.status().as_u16(),
+            is_json: response.body().mime_type().is_some_and(|media_type| media_type.ends_with("json")),
             location: location.map(str::to_owned),
             body: response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?,
         })

@@ -50,6 +50,10 @@ impl Security {
         Security { context: None, login: None, token, ca_file, cert_file: None, key_file: None }
     }
 
+    pub fn of_files(ca_file: Option<PathBuf>, cert_file: Option<PathBuf>, key_file: Option<PathBuf>) -> Security {
+        Security { cert_file, key_file, ..Security::of_token(None, ca_file) }
+    }
+
     /// Returns `None` if the flags name no user.
     pub fn credentials(&self) -> Result<Option<Credentials>, CommandError> {
         if self.login.is_some() && self.token.is_some() {

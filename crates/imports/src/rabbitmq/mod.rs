@@ -7,6 +7,7 @@
 //! Invariant: a refusal never returns a message to its source. A quorum queue would count that, and drop the message.
 //! Bound: each queue has one connection, one local session, and [`HELD_BYTES_MAX`] plus one message.
 
+pub(crate) mod check;
 mod client;
 mod inbound;
 mod outbound;

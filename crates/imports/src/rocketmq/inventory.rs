@@ -20,17 +20,17 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const GET_ALL_TOPIC_CONFIG: i32 = 21;
+pub const GET_ALL_TOPIC_CONFIG: i32 = 21;
 const GET_ALL_CONSUMER_OFFSET: i32 = 43;
-const GET_BROKER_CLUSTER_INFO: i32 = 106;
-const GET_ALL_SUBSCRIPTIONGROUP_CONFIG: i32 = 201;
+pub const GET_BROKER_CLUSTER_INFO: i32 = 106;
+pub const GET_ALL_SUBSCRIPTIONGROUP_CONFIG: i32 = 201;
 const MASTER_ID: &str = "0";
 /// The entry of [`SourceTopic::settings`] for an ordered topic. The other entries are attributes.
 pub const ORDER: &str = "order";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Clusters {
+pub struct Clusters {
     broker_addr_table: BTreeMap<String, BrokerData>,
     cluster_addr_table: BTreeMap<String, BTreeSet<String>>,
 }
@@ -91,7 +91,7 @@ pub fn inventory(connections: &mut Connections, choice: &Choice) -> Result<Inven
                 ..SourceTopic::default()
             });
             topic.lanes.extend((0..config.read_queue_nums.min(PARTITIONS_PER_TOPIC_MAX + 1)).map(lane));
-            topic.problem = problem(&config).or(topic.problem.take());
+            topic.problem = problem(&config.attributes).or(topic.problem.take());
             topic.settings.extend(config.attributes);
             if config.order {
                 topic.settings.insert(ORDER.to_owned(), String::new());
@@ -118,7 +118,7 @@ pub fn inventory(connections: &mut Connections, choice: &Choice) -> Result<Inven
     Ok(choose(topics, &groups, choice))
 }
 
-fn masters(clusters: &Clusters) -> Result<BTreeMap<String, String>, String> {
+pub fn masters(clusters: &Clusters) -> Result<BTreeMap<String, String>, String> {
     let master = |name: &String| {
         let address = clusters.broker_addr_table.get(name).and_then(|broker| broker.broker_addrs.get(MASTER_ID));
         Ok((name.clone(), address.ok_or_else(|| format!("the broker {name} has no master now"))?.clone()))
@@ -168,8 +168,9 @@ fn choose(
     }
 }
 
-fn problem(config: &TopicConfig) -> Option<String> {
-    let has = |name: &str, value: &str| config.attributes.get(name).is_some_and(|found| found == value);
+/// The reason why no import can read a topic with these attributes.
+pub fn problem(attributes: &BTreeMap<String, String>) -> Option<String> {
+    let has = |name: &str, value: &str| attributes.get(name).is_some_and(|found| found == value);
     let what = match (has("queue.type", "BatchCQ"), has("message.type", "LITE")) {
         (true, _) => "queue.type=BatchCQ",
         (_, true) => "message.type=LITE",
@@ -179,7 +180,7 @@ fn problem(config: &TopicConfig) -> Option<String> {
 }
 
 /// Source: Apache's `TopicValidator` and `TopicConfigManager`.
-fn is_system(name: &str, clusters: &Clusters) -> bool {
+pub fn is_system(name: &str, clusters: &Clusters) -> bool {
     topics::is_reserved(name)
         || matches!(name, "BenchmarkTest" | "DefaultHeartBeatSyncerTopic" | topics::UNDECIDED)
         || name.starts_with("RMQ_SYS_")
@@ -187,7 +188,7 @@ fn is_system(name: &str, clusters: &Clusters) -> bool {
         || clusters.cluster_addr_table.contains_key(name.strip_suffix(REPLY_SUFFIX).unwrap_or(name))
 }
 
-fn is_system_group(name: &str) -> bool {
+pub fn is_system_group(name: &str) -> bool {
     matches!(name, super::READER_GROUP | "SCHEDULE_CONSUMER") || name.starts_with("CID_RMQ_SYS_")
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Must not know: the order of an import's steps (`logs/`).
 
+pub(crate) mod check;
 mod connection;
 mod inventory;
 mod source;

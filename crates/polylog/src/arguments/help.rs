@@ -19,7 +19,7 @@ const ROWS: &[Row] = &[
     Row::new(Task::Operation, &["serve", "ready", "upgrade"], "Run (the default), probe and upgrade the broker"),
     Row::new(Task::Operation, &["settings", "console", "context"], "Change settings; log in; choose a cluster"),
     Row::new(Task::Repair, &["fsck", "inspect", "salvage"], "Verify checksums; show a file; save intact data"),
-    Row::new(Task::Repair, &["backup", "restore"], "Copy one instant of a cluster; bring it back"),
+    Row::new(Task::Repair, &["backup", "restore", "migrate"], "Copy a cluster; bring it back; check a move"),
     Row::new(Task::Help, &["help COMMAND"], "Show the verbs and flags of a command"),
     Row::new(Task::Help, &["completions", "manual", "version"], "Shell completions; manual pages; the version"),
 ];

@@ -7,6 +7,7 @@
 
 mod backup;
 mod help;
+mod migrate;
 pub mod offline;
 mod settings;
 
@@ -53,6 +54,9 @@ enum Command {
     Client(Box<cli::Command>),
     #[command(flatten)]
     Offline(offline::Command),
+    /// Find out what would differ if a running broker's work moved here
+    #[command(subcommand)]
+    Migrate(migrate::Command),
     /// Print a completion script
     Completions {
         /// The shell that will read the script
@@ -95,6 +99,7 @@ impl Command {
         match self {
             Command::Serve(_) | Command::Ready(_) => docs::NO_START,
             Command::Settings { .. } => docs::SETTINGS,
+            Command::Migrate(_) => docs::MIGRATE,
             Command::Offline(Backup(_) | Restore(_)) => docs::BACKUP,
             Command::Offline(Fsck { .. } | Inspect { .. } | Salvage { .. }) => docs::DAMAGE,
             Command::Client(_) | Command::Completions { .. } | Command::Manual { .. } | Command::Version => docs::CLI,
@@ -112,6 +117,7 @@ impl Command {
             }
             Command::Ready(flags) => cli::ready::run(flags.load()?.settings.http_bind),
             Command::Client(command) => command.run(),
+            Command::Migrate(command) => command.run(),
             Command::Offline(command) => command.run(),
             Command::Completions { shell } => {
                 let mut script = Vec::new();

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog link create`. The password comes from standard input, because other users can read a command line.
+//! `polylog link create`.
 
 use super::Named;
+use super::access::{OTHER_SIDE, RemoteAccess};
 use crate::outcome::CommandError;
-use crate::terminal::prompt::read_secret;
 use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-const OTHER_SIDE: &str = "The other side";
 const CONTENTS: &str = "Contents";
-const MECHANISMS: [&str; 3] = ["plain", "scram-sha-256", "scram-sha-512"];
 
 #[derive(Args, Debug)]
 pub struct Create {
@@ -26,33 +24,8 @@ pub struct Create {
     /// Records travel both ways
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', group = "way", help_heading = OTHER_SIDE)]
     with: Option<Vec<String>>,
-    /// The user there; the password is the first line of standard input
-    #[arg(long, value_name = "NAME", help_heading = OTHER_SIDE)]
-    remote_user: Option<String>,
-    /// The namespace there
-    #[arg(long, alias = "remote-vhost", value_name = "NAME", help_heading = OTHER_SIDE)]
-    remote_namespace: Option<String>,
-    /// Kafka's SASL mechanism [default: plain]
-    #[arg(long, value_name = "NAME", value_parser = MECHANISMS, help_heading = OTHER_SIDE)]
-    sasl: Option<String>,
-    /// Use no TLS [default: only on loopback]
-    #[arg(long, help_heading = OTHER_SIDE, conflicts_with_all = ["remote_tls", "remote_ca", "remote_cert"])]
-    plaintext: bool,
-    /// Use TLS, even on loopback
-    #[arg(long, help_heading = OTHER_SIDE)]
-    remote_tls: bool,
-    /// PEM file of the authorities to trust [default: the system's]
-    #[arg(long, value_name = "FILE", help_heading = OTHER_SIDE)]
-    remote_ca: Option<PathBuf>,
-    /// The name in the other side's certificate [default: the host]
-    #[arg(long, value_name = "NAME", help_heading = OTHER_SIDE)]
-    remote_name: Option<String>,
-    /// PEM file of the certificate that the link shows
-    #[arg(long, value_name = "FILE", requires = "remote_key", help_heading = OTHER_SIDE)]
-    remote_cert: Option<PathBuf>,
-    /// PEM file of that certificate's key
-    #[arg(long, value_name = "FILE", requires = "remote_cert", help_heading = OTHER_SIDE)]
-    remote_key: Option<PathBuf>,
+    #[command(flatten)]
+    access: RemoteAccess,
     /// Topics; * stands for any text, and a copy also takes LOCAL=REMOTE
     #[arg(long = "topic", value_name = "PATTERN", help_heading = CONTENTS)]
     topics: Option<Vec<String>>,
@@ -103,22 +76,17 @@ impl Create {
     pub fn run(&self) -> Result<(), CommandError> {
         let ways = [("in", &self.from), ("out", &self.to), ("both", &self.with)];
         let (direction, addresses) = ways.into_iter().find(|(_, addresses)| addresses.is_some()).unzip();
-        let ca = read(&self.remote_ca)?;
-        let certificate = read(&self.remote_cert)?;
-        let key = read(&self.remote_key)?;
-        let password = match &self.remote_user {
-            Some(user) if !user.is_empty() => Some(
-                read_secret("Password at the other side")?
-                    .ok_or_else(|| CommandError::usage("standard input lacks the password of --remote-user"))?,
-            ),
-            _ => None,
-        };
+        let access = &self.access;
+        let ca = read(&access.remote_ca)?;
+        let certificate = read(&access.remote_cert)?;
+        let key = read(&access.remote_key)?;
+        let password = access.password()?;
         let body = json!({
             "kind": self.kind, "direction": direction, "addresses": addresses,
-            "remote_namespace": self.remote_namespace,
-            "remote_user": self.remote_user, "remote_password": password, "mechanism": self.sasl,
-            "tls": (self.plaintext || self.remote_tls).then_some(self.remote_tls), "tls_ca": ca,
-            "tls_server_name": self.remote_name, "tls_certificate": certificate, "tls_key": key,
+            "remote_namespace": access.remote_namespace,
+            "remote_user": access.remote_user, "remote_password": password, "mechanism": access.sasl,
+            "tls": (access.plaintext || access.remote_tls).then_some(access.remote_tls), "tls_ca": ca,
+            "tls_server_name": access.remote_name, "tls_certificate": certificate, "tls_key": key,
             "local_user": self.local_user, "topics": self.topics, "hops_max": self.hops,
             "groups": if self.no_groups { json!([]) } else { json!(self.groups) },
             "queues": self.queues, "prefetch": self.prefetch, "filters": self.filters,

@@ -3,6 +3,7 @@
 //!
 //! JSON: each command prints the answer of `/v1`. A change without an answer prints `{"done": [name]}`.
 
+pub mod access;
 mod create;
 mod moves;
 mod orphans;

@@ -212,7 +212,8 @@ pub(super) fn direction_word(direction: Direction) -> LinkDirection {
     }
 }
 
-pub(super) fn is_loopback(address: &str) -> bool {
+/// True if `HOST:PORT` is on this machine. A link to any other address gets TLS by default.
+pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
 }

@@ -24,6 +24,7 @@ mod rows;
 pub mod shapes;
 mod site;
 
+pub use definitions::is_loopback;
 pub use orphan_records::{OrphanFailure, OrphanRecord, OrphanRecords, OrphansPublished, PublishOrphans};
 pub use orphans::{OrphanKind, OrphanSet, ReleaseOrphans, count_orphans};
 pub use rows::{SiteStats, all_links, all_sites, awaits_mirror, is_behind_mirror, links_of};

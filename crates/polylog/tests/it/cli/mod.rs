@@ -9,6 +9,7 @@ mod groups;
 mod help;
 mod losses;
 mod messages;
+mod migrate;
 mod mqtt_sessions;
 mod mqtt_words;
 mod queues;
