@@ -17,8 +17,24 @@ pub const WINDOW: &str = "deduplication.window.ms";
 pub const WINDOW_MS_MAX: u32 = 24 * 3600 * 1000;
 /// The header that holds HTTP's `Idempotency-Key`.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// The first of these headers that is not empty holds a message's id. The first name is that of RabbitMQ's plugin.
-const ID_HEADERS: [&[u8]; 3] = [b"x-deduplication-header", IDEMPOTENCY_KEY.as_bytes(), ID_HEADER];
+/// The header that holds the id of a message to an SNS FIFO topic.
+pub const AWS_ID: &str = "MessageDeduplicationId";
+/// The first of these headers that is not empty holds a message's id. The second name is that of RabbitMQ's plugin.
+const ID_HEADERS: [(&[u8], Scope); 4] = [
+    (AWS_ID.as_bytes(), Scope::Destination),
+    (b"x-deduplication-header", Scope::User),
+    (IDEMPOTENCY_KEY.as_bytes(), Scope::User),
+    (ID_HEADER, Scope::User),
+];
+
+/// Among which messages of one destination an id must be unique.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// Those of one user. The same id with another body is refused.
+    User,
+    /// Those of all users that give [`AWS_ID`]. As on AWS, the same id with another body is a duplicate too.
+    Destination,
+}
 
 /// Reads [`WINDOW`] from [`crate::api::command::TopicSettings::stored`]. `None` if the topic does not deduplicate.
 #[inline]
@@ -27,9 +43,9 @@ pub fn window_ms(stored: &[(Arc<str>, Arc<str>)]) -> Option<u32> {
     value.trim().parse().ok().filter(|window_ms| (1..=WINDOW_MS_MAX).contains(window_ms))
 }
 
-pub(crate) fn id_of<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
-    let value = |wanted: &[u8]| record.headers().find(|(name, _)| *name == wanted)?.1;
-    ID_HEADERS.into_iter().filter_map(value).find(|id| !id.is_empty())
+pub(crate) fn id_of<'a>(record: &Record<'a>) -> Option<(&'a [u8], Scope)> {
+    let value = |(wanted, scope)| Some((record.headers().find(|(name, _)| *name == wanted)?.1?, scope));
+    ID_HEADERS.into_iter().filter_map(value).find(|(id, _)| !id.is_empty())
 }
 
 /// The place of a record in a topic. A duplicate gets the place of the first record.

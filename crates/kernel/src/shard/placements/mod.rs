@@ -21,6 +21,7 @@ mod recoverable;
 mod siblings;
 
 use crate::api::command::{Ack, AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
+use crate::api::deduplication;
 use crate::api::effect::{Effect, ShardMessage};
 use crate::api::error::{AlterError, DeclareError, DeleteError, violation};
 use crate::api::lease::Source;
@@ -199,11 +200,12 @@ impl PlacementOps<'_> {
         // creation does not change which shards later partitions get.
         let is_own = system::owns(ctx.namespace, &declare.name);
         let next = if is_own { next + u64::from(self.journal.config().shard_count) - 1 } else { next };
-        let choice = self.choice(
-            ctx.namespace,
-            next,
-            self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings),
-        );
+        // A topic's deduplication ids live on the home shard, which can tell a publisher only its own offsets. A topic
+        // with more partitions is spread all the same, for the sake of its Kafka producers.
+        let is_beside_ids =
+            declare.partition_count == 1 && deduplication::window_ms(&declare.settings.stored).is_some();
+        let is_beside_queues = self.belongs_beside_queues(ctx.namespace, &declare.name, &declare.settings);
+        let choice = self.choice(ctx.namespace, next, is_beside_ids || is_beside_queues);
         let topic = Arc::new(home_shard::decide_declare(topics, &choice, ctx, declare)?);
         let originals = &self.journal.state().originals;
         if topic.settings.sources().next().is_none() && !ctx.principal.may_omit_sources(originals, &topic.name) {

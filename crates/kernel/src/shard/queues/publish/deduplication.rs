@@ -20,7 +20,7 @@ use super::intake::{Plan, QueueBatch, singles};
 use crate::api::account::Account;
 use crate::api::check::{Rejection, Violation};
 use crate::api::command::Ctx;
-use crate::api::deduplication::{self, Position, WINDOW};
+use crate::api::deduplication::{self, Position, Scope, WINDOW};
 use crate::api::queue::{QueueError, Route, Routed, VOLATILE_FROM};
 use crate::api::reply::Reply;
 use crate::auth::Sender;
@@ -63,7 +63,7 @@ pub(super) struct PlannedIds {
 #[derive(Debug)]
 pub(super) struct CheckedId {
     id: Bytes,
-    /// Of the record's body.
+    /// Of the record's body, or 0 if the id's scope ignores the body.
     checksum: u32,
     account: Account,
     /// The destinations that do not know the id, sorted by their windows.
@@ -226,10 +226,16 @@ impl QueueOps<'_> {
         let header = route.batch.header();
         let inflated = batch::inflate(route.batch.bytes(), header).map_err(|_| QueueError::Unreadable)?;
         let record = Records::of(&inflated, header).next().and_then(Result::ok).filter(|_| header.record_count == 1);
-        let (record, id) =
+        let (record, (id, id_scope)) =
             record.and_then(|it| Some((it, deduplication::id_of(&it)?))).ok_or(QueueError::Unsupported)?;
-        let user = route.sender.as_deref().map(Sender::user).or(ctx.user()).map_or("", |user| user);
-        let mut scope = Sha256::new();
+        let (user, checksum) = match id_scope {
+            Scope::User => {
+                let user = route.sender.as_deref().map(Sender::user).or(ctx.user()).map_or("", |user| user);
+                (user, crc32c(record.value.unwrap_or_default()))
+            }
+            Scope::Destination => ("", 0),
+        };
+        let mut scope = Sha256::new_with_prefix([u8::from(id_scope == Scope::User)]);
         for field in [user.as_bytes(), id] {
             scope.update((field.len() as u64).to_le_bytes());
             scope.update(field);
@@ -238,7 +244,6 @@ impl QueueOps<'_> {
         let mut destinations: Vec<PartitionId> = reached.iter().map(|id| self.behind(*id)).collect();
         destinations.sort_unstable();
         destinations.dedup();
-        let checksum = crc32c(record.value.unwrap_or_default());
         let mut new = Vec::new();
         let mut known = Vec::new();
         for scoped in destinations.into_iter().filter_map(|destination| self.scoped(&scope, destination)) {
