@@ -17,7 +17,7 @@ from broker import Served
 from case import expect, until
 from group_wire import GroupWire
 
-VERSION = "4.3.1"
+VERSION = "4.4.0"
 READY_S_MAX = 120
 SETTINGS = {
     "process.roles": "broker,controller",

@@ -16,7 +16,7 @@ from case import Case, Skip, expect
 
 NAME = "kafka/kafka-python's own integration tests"
 # The broker version. The suite skips tests that need a newer one.
-SPOKEN_VERSION = "4.3.1"
+SPOKEN_VERSION = "4.4.0"
 RUN_S_MAX = 900
 # Attempts per failing test; retries are reported. kafka-python 3.0.12 loses a subscription made during its first
 # metadata request, then sleeps until the next refresh, five minutes later. A fast broker triggers this more often: 8 of

@@ -304,6 +304,22 @@ def committed(place):
     place.await_lag(0, sharer)
 
 
+@share_case("a change to read_committed is in force once it is confirmed", quick=("confluent-kafka",))
+def changed_isolation(place):
+    place.make()
+    sharer = place.join()
+    producer = write_transactions(place)
+    equal(sorted(sharer.take(4)), once(numbers(0, 4)), "records")
+    producer.commit_transaction(DEADLINE_S)
+    place.wire.configure(place.name, share_isolation_level="read_committed")
+    for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce(place.name, value)
+        equal(producer.flush(DEADLINE_S), 0, "unsent records")
+        end(DEADLINE_S)
+    equal(sharer.take(1), [("committed", 1)], "records after the change")
+
+
 @share_case("read_uncommitted, the default: every record, and the lag reaches 0")
 def uncommitted(place):
     place.make()

@@ -701,7 +701,7 @@ def quorum(place):
 def features(place):
     rows = [line.split() for line in place.tools.well(FEATURES, "describe").lines()]
     levels = {row[1]: row[row.index("FinalizedVersionLevel:") + 1] for row in rows}
-    wanted = {"group.version": "1", "metadata.version": "4.3-IV0", "share.version": "1", "transaction.version": "2"}
+    wanted = {"group.version": "1", "metadata.version": "4.4-IV2", "share.version": "1", "transaction.version": "2"}
     equal({name: levels.get(name) for name in wanted}, wanted, "the levels")
     says(place.tools.well(FEATURES, "upgrade", "--feature", "group.version=1"), "group.version was upgraded to 1")
     place.tools.fails("Invalid update version 9", FEATURES, "upgrade", "--feature", "group.version=9")

@@ -18,7 +18,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The version measured against.
-pub const VERSION: &str = "4.3.1";
+pub const VERSION: &str = "4.4.0";
 
 /// Heap and collector: a fixed heap of 2 GiB and short pauses.
 const JAVA_FLAGS: [&str; 6] = [

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The Kafka head: speaks the client protocol of Apache Kafka 4.3.1.
+//! The Kafka head: speaks the client protocol of Apache Kafka 4.4.0.
 //!
-//! `ApiKey::ALL` (`kafka-wire`) lists the supported APIs, each in every version that Kafka 4.3.1 announces. They
+//! `ApiKey::ALL` (`kafka-wire`) lists the supported APIs, each in every version that Kafka 4.4.0 announces. They
 //! cover producing, fetching, topics, configs, ACLs, groups and transactions. `errors.rs` maps error codes, and
 //! `docs/internals/kafka-head.md` gives an overview.
 //!

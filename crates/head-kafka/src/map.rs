@@ -486,8 +486,7 @@ pub fn is_topic_name(name: &str) -> bool {
 /// group and no error, and would let any writer forge commits.
 pub fn check_not_internal(name: &str) -> Result<(), Refusal> {
     if matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state") {
-        let message =
-            format!("{name} is internal to Apache Kafka. Polylog shows that state through the admin API only.");
+        let message = format!("{name} is internal to Apache Kafka, and no client can create it or write to it.");
         return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
     }
     Ok(())

@@ -124,6 +124,8 @@ impl Connection {
         let request = ApiVersionsRequest {
             client_software_name: "polylog".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
+            cluster_id: None,
+            node_id: -1,
         };
         // A broker that lacks the version responds in the layout of version 0.
         for version in [3, 0] {

@@ -48,5 +48,5 @@ requests! {
     SaslAuthenticate: sasl_authenticate::SaslAuthenticateRequest => SaslAuthenticateResponse,
     SaslHandshake: sasl_handshake::SaslHandshakeRequest => SaslHandshakeResponse,
     SyncGroup: sync_group::SyncGroupRequest => SyncGroupResponse,
-    TxnOffsetCommit: transactions::TxnOffsetCommitRequest => PartitionCodesResponse,
+    TxnOffsetCommit: transactions::TxnOffsetCommitRequest => PartitionCodesResponse [..=5],
 }

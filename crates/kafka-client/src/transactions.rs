@@ -164,7 +164,11 @@ impl TransactionalProducer {
                 committed_metadata: Some(Text::EMPTY),
             });
         }
-        let topic = |(name, partitions): (&str, _)| TxnOffsetCommitRequestTopic { name: name.into(), partitions };
+        let topic = |(name, partitions): (&str, _)| TxnOffsetCommitRequestTopic {
+            name: name.into(),
+            topic_id: [0; 16],
+            partitions,
+        };
         TxnOffsetCommitRequest {
             transactional_id: self.id.as_str().into(),
             group_id: group.into(),

@@ -36,7 +36,7 @@ macro_rules! api_keys {
     };
 }
 
-// Number, versions as Apache Kafka 4.3.1 announces them, first "flexible" version (`i16::MAX` where there is none).
+// Number, versions as Apache Kafka 4.4.0 announces them, first "flexible" version (`i16::MAX` where there is none).
 api_keys! {
     // librdkafka disables compression unless the range starts at 0; see `taken`.
     Produce = 0, 0..=13, 9;
@@ -53,7 +53,7 @@ api_keys! {
     DescribeGroups = 15, 0..=6, 5;
     ListGroups = 16, 0..=5, 3;
     SaslHandshake = 17, 0..=1, 32767;
-    ApiVersions = 18, 0..=4, 3;
+    ApiVersions = 18, 0..=5, 3;
     CreateTopics = 19, 2..=7, 5;
     DeleteTopics = 20, 1..=6, 4;
     DeleteRecords = 21, 0..=2, 2;
@@ -63,7 +63,7 @@ api_keys! {
     AddOffsetsToTxn = 25, 0..=4, 3;
     EndTxn = 26, 0..=5, 3;
     WriteTxnMarkers = 27, 1..=2, 1;
-    TxnOffsetCommit = 28, 0..=5, 3;
+    TxnOffsetCommit = 28, 0..=6, 3;
     DescribeAcls = 29, 1..=3, 2;
     CreateAcls = 30, 1..=3, 2;
     DeleteAcls = 31, 1..=3, 2;
@@ -73,7 +73,7 @@ api_keys! {
     DescribeLogDirs = 35, 1..=5, 2;
     SaslAuthenticate = 36, 0..=2, 2;
     CreatePartitions = 37, 0..=3, 2;
-    DeleteGroups = 42, 0..=2, 2;
+    DeleteGroups = 42, 0..=3, 2;
     ElectLeaders = 43, 0..=2, 2;
     IncrementalAlterConfigs = 44, 0..=1, 1;
     AlterPartitionReassignments = 45, 0..=1, 0;

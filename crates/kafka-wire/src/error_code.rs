@@ -103,6 +103,7 @@ error_codes! {
     ShareSessionNotFound = 122,
     InvalidShareSessionEpoch = 123,
     InvalidRegularExpression = 128,
+    RebootstrapRequired = 129,
     ShareSessionLimitReached = 133,
 }
 

@@ -96,6 +96,7 @@ const TABLE: &[(i16, &str, bool)] = &[
     (122, "SHARE_SESSION_NOT_FOUND", false),
     (123, "INVALID_SHARE_SESSION_EPOCH", false),
     (128, "INVALID_REGULAR_EXPRESSION", false),
+    (129, "REBOOTSTRAP_REQUIRED", false),
     (133, "SHARE_SESSION_LIMIT_REACHED", false),
 ];
 

@@ -376,8 +376,10 @@ fn api_versions_agrees() {
     let request = api_versions::ApiVersionsRequest {
         client_software_name: text("librdkafka"),
         client_software_version: text("2.15.1"),
+        cluster_id: None,
+        node_id: -1,
     };
-    agrees::<_, oracle::ApiVersionsRequest>(ApiKey::ApiVersions, &request);
+    (0..=4).for_each(|version| agrees_in::<_, oracle::ApiVersionsRequest>(ApiKey::ApiVersions, version, &request));
     let key = api_versions::ApiVersion { api_key: 3, min_version: 1, max_version: 13 };
     let response = api_versions::ApiVersionsResponse {
         error_code: 35,

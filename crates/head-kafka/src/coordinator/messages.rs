@@ -288,6 +288,26 @@ crate::wire::field::messages! {
     Delete {
         group: Text,
     }
+
+    /// Reads the topic `__consumer_offsets`.
+    ReadCommits {
+        from_offset: i64,
+        /// Leaves out the commits before this wall-clock time.
+        since_ms: i64,
+        /// With 0, the answer has no batches.
+        bytes_max: i32,
+    }
+
+    CommitRecords {
+        /// No record has had an offset as high as `from_offset` since the coordinator's start.
+        is_out_of_range: bool,
+        /// Of the first wanted record, or -1.
+        first_offset: i64,
+        first_timestamp_ms: i64,
+        /// The offset behind the last record, but at least `from_offset`.
+        end_offset: i64,
+        batches: Bytes,
+    }
 }
 
 impl Joined {
@@ -362,6 +382,7 @@ numbered! {
         Delete(Delete) = 9,
         // A commit that gets NOT_COORDINATOR if it would lower an offset. Needs format 5.
         Advance(Commit) = 10,
+        ReadCommits(ReadCommits) = 11,
         ConsumerHeartbeat(ConsumerHeartbeat) = 20,
         DescribeConsumers(Describe) = 21,
         ShareHeartbeat(ShareHeartbeat) = 30,
@@ -386,6 +407,7 @@ numbered! {
         Described(Described) = 7,
         Listed(Listed) = 8,
         Deleted(Done) = 9,
+        CommitRecords(CommitRecords) = 11,
         ConsumerHeartbeatDone(ConsumerGroupHeartbeatResponse) = 20,
         DescribedConsumers(DescribedConsumerGroup) = 21,
         ShareHeartbeatDone(ShareGroupHeartbeatResponse) = 30,
@@ -420,6 +442,7 @@ impl Ask {
             Ok(34 | 35) => Action::Delete,
             // List filters its answer instead.
             Ok(8) => return true,
+            Ok(11) => return who.may_topic(super::offsets_topic::NAME, Action::Read),
             _ => return false,
         };
         Text::read(&mut reader, FORMAT).is_ok_and(|group| who.may_group(group.as_str(), action))
@@ -437,8 +460,8 @@ impl Ask {
             _ => false,
         };
         match bytes.first() {
-            // FetchOffsets, List and the descriptions change not even a timer.
-            Some(5 | 7 | 8 | 21 | 31 | 32 | 34) => RequestClass::Query,
+            // FetchOffsets, List, ReadCommits and the descriptions change not even a timer.
+            Some(5 | 7 | 8 | 11 | 21 | 31 | 32 | 34) => RequestClass::Query,
             // Heartbeat, ConsumerHeartbeat.
             Some(2) => RequestClass::Volatile,
             Some(20) if stays() => RequestClass::Volatile,

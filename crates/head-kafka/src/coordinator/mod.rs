@@ -14,7 +14,7 @@
 //! kind      classic, consumer or share           topics        the home shard's catalog
 //! consumer  the groups of KIP-848                assignors     their target assignments
 //! share     the members of share groups          staged        the offsets of open transactions
-//! suspension  the groups of a mirror
+//! suspension  the groups of a mirror             offsets_topic the commits as `__consumer_offsets`
 //! ```
 //! A group has two halves. The persistent half is the latest pair of each key and changes only in `apply`. The volatile
 //! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
@@ -34,6 +34,7 @@ mod group;
 mod kind;
 pub mod messages;
 mod offsets;
+pub(crate) mod offsets_topic;
 mod pairs;
 mod rebalance;
 mod settings;
@@ -125,6 +126,8 @@ pub struct Groups {
     suspended: BTreeSet<NamespaceId>,
     /// The capacity of the latest request.
     capacity: Capacity,
+    /// `None` until somebody reads `__consumer_offsets`.
+    offsets_topic_base: Option<u64>,
 }
 
 impl Groups {
@@ -143,6 +146,7 @@ impl Groups {
             is_expiry_held: false,
             suspended: BTreeSet::new(),
             capacity: Capacity::default(),
+            offsets_topic_base: None,
         }
     }
 
@@ -284,6 +288,11 @@ impl Groups {
             Ask::ConsumerHeartbeat(heartbeat) => self.consumer_heartbeat(now, who, requester, &heartbeat, out),
             Ask::DescribeConsumers(describe) => self.describe_consumers(now, &name(&describe.group), requester, out),
             Ask::List(list) => answer(out, requester, &administer::list(&self.stored, who, &list)),
+            Ask::ReadCommits(read) => {
+                let base = *self.offsets_topic_base.get_or_insert(offsets_topic::base_offset(now, &self.stored));
+                let records = offsets_topic::read(&self.stored, who.namespace, base, &read);
+                answer(out, requester, &Answer::CommitRecords(records));
+            }
             Ask::ShareHeartbeat(beat) => {
                 let done = self.share_heartbeat(now, &name(&beat.request.group_id), beat, out);
                 answer(out, requester, &done);

@@ -97,6 +97,8 @@ impl GroupContext<'_> {
                     leader_epoch: partition.leader_epoch,
                     committed_ms: self.now.wall_ms,
                     metadata: partition.metadata.clone(),
+                    // The commit gets its number when its pair is applied.
+                    sequence: 0,
                 };
                 put.insert((id, partition.partition), committed.bytes());
                 pairs.push(offset_pair(self.name, id, partition.partition, &committed));

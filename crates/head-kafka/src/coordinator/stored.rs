@@ -31,6 +31,8 @@ pub struct Committed {
     pub leader_epoch: i32,
     pub committed_ms: u64,
     pub metadata: Text,
+    /// Orders the commits that this coordinator has applied. It is not stored (`offsets_topic.rs`).
+    pub sequence: u64,
 }
 
 impl Committed {
@@ -80,6 +82,8 @@ pub struct Group {
     pub share_members: share::Members,
     pub offsets: BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
+    /// No offset has a higher [`Committed::sequence`].
+    pub sequence_max: u64,
     /// The last offset was deleted. The group stays visible until it is deleted or the next expiry scan runs.
     lingers: bool,
     /// `None` if the group is empty or has not been activated since the restart.
@@ -128,6 +132,7 @@ impl Group {
 
     fn put_offset(&mut self, topic: TopicId, partition: i32, committed: Option<Committed>) {
         self.offset_bytes += committed.as_ref().map_or(0, Committed::bytes);
+        self.sequence_max = committed.as_ref().map_or(self.sequence_max, |committed| committed.sequence);
         let before = match committed {
             Some(committed) => self.offsets.insert((topic, partition), committed),
             None => self.offsets.remove(&(topic, partition)),
@@ -143,6 +148,7 @@ pub struct Stored {
     groups: BTreeMap<u64, Group>,
     numbers: BTreeMap<GroupName, u64>,
     number_next: u64,
+    sequence_next: u64,
     /// The names of topics with committed offsets.
     topic_names: BTreeMap<TopicId, Text>,
     /// Unreadable key-value pairs, preserved verbatim.
@@ -158,6 +164,15 @@ impl Stored {
 
     pub fn number(&self, name: &GroupName) -> Option<u64> {
         self.numbers.get(name).copied()
+    }
+
+    /// The [`Committed::sequence`] of the next commit.
+    pub fn sequence_next(&self) -> u64 {
+        self.sequence_next
+    }
+
+    pub fn topic_name(&self, topic: TopicId) -> Option<&Text> {
+        self.topic_names.get(&topic)
     }
 
     /// Visits every committed offset in these topics.
@@ -212,6 +227,7 @@ impl Stored {
             share_members: share::Members::default(),
             offsets: BTreeMap::new(),
             offset_bytes: 0,
+            sequence_max: 0,
             lingers: false,
             live: None,
             counted_bytes: 0,
@@ -264,7 +280,8 @@ impl Stored {
                 stored.map(|_| asleep)
             }
             Key::Offset { name, topic, partition } => {
-                let committed = pair.value.as_ref().map(read_offset).transpose();
+                let committed = pair.value.as_ref().map(|value| read_offset(value, self.sequence_next)).transpose();
+                self.sequence_next += 1;
                 let number = self.make(&name);
                 if let Some(group) = self.groups.get_mut(&number) {
                     group.put_offset(topic, partition, committed.as_ref().ok().cloned().flatten());
@@ -420,13 +437,14 @@ impl Stored {
     }
 }
 
-fn read_offset(value: &Bytes) -> Result<Committed, Malformed> {
+fn read_offset(value: &Bytes, sequence: u64) -> Result<Committed, Malformed> {
     let stored: OffsetValue = pairs::decode(value.clone())?;
     Ok(Committed {
         offset: stored.offset,
         leader_epoch: stored.leader_epoch,
         committed_ms: u64::try_from(stored.committed_ms).map_err(|_| Malformed::Length)?,
         metadata: Text::from(stored.metadata.as_str()),
+        sequence,
     })
 }
 

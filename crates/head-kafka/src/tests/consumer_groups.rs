@@ -187,10 +187,10 @@ fn features_are_announced_and_keep_their_levels() {
     let request = ApiVersionsRequest::default().with_client_software_name(text("c"));
     let versions = client.call(4, &request.with_client_software_version(text("1")));
     let levels = versions.finalized_features.iter().map(|feature| (feature.name.as_str(), feature.max_version_level));
-    let expected = [("group.version", 1), ("metadata.version", 30), ("share.version", 1), ("transaction.version", 2)];
+    let expected = [("group.version", 1), ("metadata.version", 33), ("share.version", 1), ("transaction.version", 2)];
     assert_eq!(levels.collect::<Vec<_>>(), expected);
     assert!(versions.finalized_features_epoch >= 0 && versions.supported_features.len() == expected.len());
-    let rows = [("group.version", 1, 0), ("group.version", 0, 95), ("metadata.version", 31, 95), ("other", 1, 95)];
+    let rows = [("group.version", 1, 0), ("group.version", 0, 95), ("metadata.version", 34, 95), ("other", 1, 95)];
     for (name, level, code) in rows {
         let update = FeatureUpdateKey::default().with_feature(text(name)).with_max_version_level(level);
         let request = UpdateFeaturesRequest::default().with_feature_updates(vec![update]);

@@ -11,6 +11,7 @@ mod conversations;
 mod fetch;
 mod groups;
 mod offsets;
+mod offsets_topic;
 mod partitions;
 mod produce;
 mod replies;

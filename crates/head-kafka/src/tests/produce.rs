@@ -461,7 +461,7 @@ fn a_limit_above_16_mib_is_accepted_and_only_a_batch_that_large_is_refused() {
 fn kafkas_internal_topics_are_neither_created_nor_written() {
     use kafka_protocol::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
     let mut client = Client::new();
-    let asked = MetadataRequestTopic::default().with_name(Some(text("__consumer_offsets").into()));
+    let asked = MetadataRequestTopic::default().with_name(Some(text("__transaction_state").into()));
     assert_eq!(client.call(9, &MetadataRequest::default().with_topics(Some(vec![asked]))).topics[0].error_code, 17);
     let request = produce_request("__consumer_offsets", 0, -1, Some(batch_of(&["v"])));
     assert_eq!(only(client.call(9, &request)).error_code, 17);

@@ -52,7 +52,11 @@ fn configure(client: &mut Client, configs: &[(&str, &str)]) -> i16 {
         |(name, value): &(&str, &str)| AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)));
     let resource = AlterConfigsResource::default().with_resource_type(32).with_resource_name(text("g"));
     let resources = vec![resource.with_configs(configs.iter().map(config).collect())];
-    client.call(1, &oracle::IncrementalAlterConfigsRequest::default().with_resources(resources)).responses[0].error_code
+    client.send(1, &oracle::IncrementalAlterConfigsRequest::default().with_resources(resources));
+    if client.output.is_empty() {
+        client.advance_ms(1_100);
+    }
+    client.receive::<oracle::IncrementalAlterConfigsRequest>(1).unwrap().1.responses[0].error_code
 }
 
 fn pass_ms(members: &mut [&mut Member], ms: u64) {
@@ -263,7 +267,6 @@ fn a_renewal_restarts_the_lock_and_takes_no_records() {
     assert_eq!(a.fetch(&[(1, 1, &[RENEW])]), "!42");
     assert_eq!(a.acknowledge(&[(1, 1, &[RENEW])]), 0);
     configure(&mut a.client, &[("share.renew.acknowledge.enable", "false")]);
-    a.client.advance_ms(1_000);
     assert_eq!([a.acknowledge(&[(1, 1, &[RENEW])]), a.acknowledge(&[(1, 1, &[ACCEPT])])], [121, 0]);
     assert_eq!(a.send(&[], |request| request.is_renew_ack = true).error_code, 42);
 }

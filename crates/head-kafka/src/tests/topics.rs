@@ -53,7 +53,7 @@ fn exactly_the_supported_versions_are_announced() {
             (15, 0, 6),
             (16, 0, 5),
             (17, 0, 1),
-            (18, 0, 4),
+            (18, 0, 5),
             (19, 2, 7),
             (20, 1, 6),
             (21, 0, 2),
@@ -63,7 +63,7 @@ fn exactly_the_supported_versions_are_announced() {
             (25, 0, 4),
             (26, 0, 5),
             (27, 1, 2),
-            (28, 0, 5),
+            (28, 0, 6),
             (29, 1, 3),
             (30, 1, 3),
             (31, 1, 3),
@@ -73,7 +73,7 @@ fn exactly_the_supported_versions_are_announced() {
             (35, 1, 5),
             (36, 0, 2),
             (37, 0, 3),
-            (42, 0, 2),
+            (42, 0, 3),
             (43, 0, 2),
             (44, 0, 1),
             (45, 0, 1),
@@ -106,15 +106,34 @@ fn exactly_the_supported_versions_are_announced() {
 }
 
 #[test]
+fn a_client_that_has_meant_another_cluster_starts_over() {
+    use crate::wire::messages::api_versions as own;
+    let mut client = Client::new();
+    let this = Settings::default().cluster_id;
+    for (cluster_id, node_id, code) in
+        [(None, -1, 0), (Some(&*this), 7, 0), (Some("other"), 0, 129), (Some(&*this), -1, 42), (None, 0, 42)]
+    {
+        let request = own::ApiVersionsRequest {
+            client_software_name: "c".into(),
+            client_software_version: "1".into(),
+            cluster_id: cluster_id.map(Into::into),
+            node_id,
+        };
+        let response: own::ApiVersionsResponse = client.call_own(ApiKey::ApiVersions, 5, &request);
+        assert_eq!(response.error_code, code, "{cluster_id:?} {node_id}");
+    }
+}
+
+#[test]
 fn a_version_from_the_future_is_answered_in_the_oldest_layout_and_the_connection_goes_on() {
     let mut client = Client::new();
-    for future in [5, 6, 99, i16::MAX] {
+    for future in [6, 7, 99, i16::MAX] {
         let correlation_id = client.write(4, future, &software(4));
         client.run();
         let (answered, answer) = client.receive::<ApiVersionsRequest>(0).unwrap();
         assert_eq!((answered, answer.error_code), (correlation_id, 35));
         let own = answer.api_keys.iter().find(|key| key.api_key == 18).unwrap();
-        assert_eq!((own.min_version, own.max_version), (0, 4));
+        assert_eq!((own.min_version, own.max_version), (0, 5));
     }
     assert_eq!(client.call(4, &software(4)).error_code, 0);
 }

@@ -19,6 +19,13 @@ pub fn answer(cx: &mut Cx<'_>, request: Option<ApiVersionsRequest>) -> Outcome {
         {
             (cx.format, ErrorCode::InvalidRequest)
         }
+        Some(request) if request.cluster_id.is_some() != (request.node_id != -1) => {
+            (cx.format, ErrorCode::InvalidRequest)
+        }
+        // Unlike in Apache Kafka, another node of the right cluster will do, because every node forwards every request.
+        Some(request) if request.cluster_id.as_ref().is_some_and(|id| id.as_str() != &*cx.settings.cluster_id) => {
+            (cx.format, ErrorCode::RebootstrapRequired)
+        }
         Some(_) => (cx.format, ErrorCode::None),
     };
     let range = |key: &ApiKey| ApiVersion {

@@ -5,6 +5,7 @@
 //! `coordinator/configs.rs` handles all other resources.
 
 use super::outcome::{UnexpectedReply, first_error};
+use super::share::session::await_old_rules;
 use super::task::{self, Finish, VerbTask};
 use super::topic_defaults;
 use crate::Settings;
@@ -138,6 +139,10 @@ impl ConfigChanges {
                 }
             }
         }
+        let is_changed_group =
+            |it: &&AlterConfigsResourceResponse| it.resource_type == GROUP && it.error_code == 0 && !self.validate_only;
+        let groups = response.responses.iter().filter(is_changed_group).map(|it| it.resource_name.clone());
+        await_old_rules(task, groups.collect()).await;
         answer(response)
     }
 

@@ -34,7 +34,7 @@ pub async fn run(task: VerbTask, request: DeleteGroupsRequest) -> Finish {
                 Ok(_) => ErrorCode::UnknownServerError.number(),
                 Err(code) => code.number(),
             };
-            results.push(DeletableGroupResult { group_id: group.clone(), error_code });
+            results.push(DeletableGroupResult { group_id: group.clone(), error_code, error_message: None });
         }
     }
     let error_code = first_error(results.iter().map(|result| result.error_code));

@@ -17,8 +17,8 @@ use kernel::auth::Action;
 const LEVELS: [(&str, i16); 4] = [
     // Consumer groups of KIP-848.
     ("group.version", 1),
-    // Apache Kafka 4.3. Consoles derive the broker's version from this level.
-    ("metadata.version", 30),
+    // Apache Kafka 4.4. Consoles derive the broker's version from this level.
+    ("metadata.version", 33),
     // Share groups of KIP-932.
     ("share.version", 1),
     // The second version of KIP-890.

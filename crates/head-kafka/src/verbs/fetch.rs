@@ -13,8 +13,11 @@
 //!
 //! A connection runs one fetch at a time (`session.rs`), so the running fetch owns the fetch session.
 
+use super::asks::GroupReply;
 use super::context::Cx;
+use super::offsets_topic;
 use super::outcome::{Outcome, Started};
+use crate::coordinator::messages::{Ask, CommitRecords, ReadCommits};
 use crate::errors;
 use crate::fetch_session::{CaughtUp, FetchParams, FetchSession, Slot, next_epoch};
 use crate::map::{self, IsolationLevel, PartitionRead, TopicKey, Watermarks};
@@ -23,6 +26,7 @@ use crate::wire::messages::fetch::{
 };
 use crate::wire::messages::leader_hint::LeaderIdAndEpoch;
 use crate::wire::{ErrorCode, Text};
+use kernel::Reply;
 use kernel::api::error::ReadError;
 use kernel::api::reply::ReadReply;
 use kernel::catalog::Topic;
@@ -52,6 +56,8 @@ pub struct Running {
     /// A partition has an error or a gateway, of which the client must hear at once.
     is_urgent: bool,
     expired: bool,
+    /// The fetch has sent its only read of `__consumer_offsets`.
+    has_read_commits: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +145,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
         bytes_reserved: 0,
         is_urgent: false,
         expired: request.max_wait_ms <= 0,
+        has_read_commits: false,
     };
     running.turns = running.session.take_queued();
     running.parts.reserve_exact(running.turns.len());
@@ -314,6 +321,52 @@ impl Running {
         self.advance(cx)
     }
 
+    /// Handles the group coordinator's answer to [`Running::ask_commits`].
+    #[cold]
+    pub fn commits(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
+        let slot = self.parts.get(part as usize)?.slot;
+        self.read_count -= 1;
+        self.session.enqueue(slot);
+        let result = match offsets_topic::records_of(GroupReply::decode(reply)) {
+            Ok(CommitRecords { end_offset, batches, .. }) => {
+                let watermarks =
+                    Watermarks { log_start_offset: 0, last_stable_offset: end_offset, high_watermark: end_offset };
+                let bytes = batches.len();
+                if bytes == 0 || (self.bytes > 0 && self.bytes + bytes > self.bytes_max) {
+                    PartResult::Nothing(watermarks)
+                } else {
+                    self.bytes += bytes;
+                    let aborted = self.isolation.committed_only.then(Vec::new);
+                    let chunks = vec![batches];
+                    PartResult::Found(PartitionRead { chunks, bytes, watermarks, aborted, caught_up_at: None })
+                }
+            }
+            Err(code) => {
+                self.is_urgent = true;
+                PartResult::Failed(code, None)
+            }
+        };
+        self.settle(slot, result);
+        self.advance(cx)
+    }
+
+    /// Reads a partition of `__consumer_offsets`.
+    #[cold]
+    fn ask_commits(&mut self, cx: &mut Cx<'_>, slot: Slot, index: i32, want: FetchParams) {
+        let checked = if want.fetch_offset < 0 { Err(ErrorCode::OffsetOutOfRange) } else { Ok(()) };
+        if let Err(code) = offsets_topic::check(cx.who, index).and(checked) {
+            self.is_urgent = true;
+            return self.settle(slot, PartResult::Failed(code, None));
+        }
+        if !std::mem::replace(&mut self.has_read_commits, true) {
+            let bytes_max = want.bytes_max.min(self.bytes_max as i32).max(1);
+            let read = ReadCommits { from_offset: want.fetch_offset, since_ms: 0, bytes_max };
+            cx.send(self.part_for(slot) as u32, map::ask(cx.catalog, cx.who, &Ask::ReadCommits(read)));
+            self.read_count += 1;
+            self.deadline_us = self.deadline_us.min(cx.now.mono_us_after_ms(offsets_topic::WAIT_MS_MAX));
+        }
+    }
+
     fn part_of(&self, slot: Slot) -> Option<usize> {
         let part = self.session.get(slot)?.part;
         (self.parts.get(part)?.slot == slot).then_some(part)
@@ -430,6 +483,10 @@ impl Running {
     fn ask<'a>(&mut self, cx: &mut Cx<'a>, slot: Slot, last: &mut Option<Lookup<'a>>) -> bool {
         let Some(wanted) = self.session.get(slot) else { return true };
         let want = wanted.want;
+        if offsets_topic::is_named_by(&wanted.topic) {
+            self.ask_commits(cx, slot, wanted.index, want);
+            return true;
+        }
         last.take_if(|(key, _)| *key != wanted.topic);
         let (_, found) = last.get_or_insert_with(|| (wanted.topic.clone(), wanted.topic.find(cx.catalog, cx.who)));
         let place = found.and_then(|topic| map::place(cx.catalog, topic, wanted.index));

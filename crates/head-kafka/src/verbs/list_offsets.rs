@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ListOffsets: looks up a partition's start, its end, or the offset for a timestamp.
 
+use super::offsets_topic;
 use super::outcome::first_error;
 use super::task::{self, Finish, VerbTask};
+use crate::coordinator::offsets_topic::NAME;
 use crate::errors;
 use crate::map::{self, IsolationLevel, OffsetQuery};
 use crate::wire::ErrorCode;
@@ -21,12 +23,23 @@ pub async fn run(task: VerbTask, request: ListOffsetsRequest) -> Finish {
     let mut topics = Vec::new();
     let mut in_flight = InFlight::new(&task);
     let isolation = IsolationLevel { committed_only: request.isolation_level == 1 };
+    let mut has_read_commits = false;
     for topic in request.topics {
         let found = map::topic_named(&catalog, &who, topic.name.as_str(), Action::Describe);
         let mut seen = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
-            let response = if seen.insert(partition.partition_index) {
+            let response = if !seen.insert(partition.partition_index) {
+                refuse(partition, ErrorCode::InvalidRequest)
+            } else if topic.name.as_str() == NAME {
+                // Each lookup walks all commits, so a request gets only one.
+                let is_repeated = partition.partition_index == 0 && std::mem::replace(&mut has_read_commits, true);
+                let located = match is_repeated {
+                    true => Err(ErrorCode::InvalidRequest),
+                    false => offsets_topic::locate(&task, partition).await,
+                };
+                located.unwrap_or_else(|code| refuse(partition, code))
+            } else {
                 let place = found.and_then(|topic| map::place(&catalog, topic, partition.partition_index));
                 let query = map::query(partition.timestamp, task.version);
                 match (place, query) {
@@ -38,8 +51,6 @@ pub async fn run(task: VerbTask, request: ListOffsetsRequest) -> Finish {
                         map::located(partition.partition_index, None)
                     }
                 }
-            } else {
-                refuse(partition, ErrorCode::InvalidRequest)
             };
             partitions.push(response);
         }

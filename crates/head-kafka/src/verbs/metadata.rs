@@ -6,7 +6,7 @@
 
 use super::context::Cx;
 use super::outcome::{Outcome, Started, first_error};
-use super::topic_defaults;
+use super::{offsets_topic, topic_defaults};
 use crate::acl;
 use crate::brokers::Broker;
 use crate::config::TopicConfig;
@@ -187,6 +187,9 @@ impl Running {
     }
 
     fn find(&self, cx: &Cx<'_>, wanted: &MetadataRequestTopic, creating: &BTreeSet<&Text>) -> MetadataTopic {
+        if let Some(topic) = offsets_topic::metadata(cx, wanted, self.include_topic_operations) {
+            return topic;
+        }
         if wanted.topic_id != NO_ID {
             return match map::topic_with_id(cx.catalog, cx.who, wanted.topic_id, Action::Describe) {
                 Ok(topic) => self.topic(cx, topic),

@@ -53,6 +53,7 @@ pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
+mod offsets_topic;
 mod outcome;
 mod partition_walk;
 pub mod produce;
@@ -197,6 +198,7 @@ impl Running {
         match (self, reply) {
             (Running::Task(running), reply) => running.reply(cx, part, reply),
             (Running::Fetch(running), Reply::Read(result)) => running.reply(cx, part, result),
+            (Running::Fetch(running), reply @ Reply::Coordinated(_)) => running.commits(cx, part, reply),
             (Running::Metadata(running), Reply::Declared(result)) => running.reply(cx, part, result),
             (Running::Metadata(running), Reply::Coordinated(result)) => running.defaults(cx, result),
             (Running::Produce(running), Reply::Published(result)) => running.reply(cx, part, result),

@@ -36,7 +36,7 @@ pub async fn run_in_transaction(task: VerbTask, request: TxnOffsetCommitRequest)
     };
     let topics = request.topics.into_iter().map(|topic| OffsetCommitRequestTopic {
         name: topic.name,
-        topic_id: [0; 16],
+        topic_id: topic.topic_id,
         partitions: topic.partitions.into_iter().map(partition).collect(),
     });
     let plain = OffsetCommitRequest {
@@ -59,6 +59,8 @@ async fn commit(
     let catalog = task.catalog();
     let who = task.who();
     let is_staged = transaction.is_some();
+    // The first versions with topic ids, and with GROUP_ID_NOT_FOUND.
+    let (id_version, not_found_version) = if is_staged { (6, 6) } else { (10, 9) };
     let permitted = match &transaction {
         Some((transaction, _)) if !map::may_transaction(&who, &transaction.name, Action::Write) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
@@ -69,9 +71,9 @@ async fn commit(
     let mut results = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::new();
     for topic in request.topics {
-        let found = permitted.and_then(|()| match task.version {
-            10.. => map::topic_with_id(&catalog, &who, topic.topic_id, Action::Read),
-            _ => map::topic_named(&catalog, &who, topic.name.as_str(), Action::Read),
+        let found = permitted.and_then(|()| match task.version >= id_version {
+            true => map::topic_with_id(&catalog, &who, topic.topic_id, Action::Read),
+            false => map::topic_named(&catalog, &who, topic.name.as_str(), Action::Read),
         });
         let (result, valid) = check_partitions(&catalog, topic, found);
         results.push(result);
@@ -112,8 +114,10 @@ async fn commit(
             }
             // Without a generation, GROUP_ID_NOT_FOUND means a group of another kind, in every version.
             let has_generation = request.generation_id_or_member_epoch >= 0;
+            let is_old = has_generation && task.version < not_found_version;
             for (partition, code) in sent.into_iter().zip(codes) {
-                partition.error_code = if has_generation { code_in(task.version, code) } else { code };
+                let is_renamed = is_old && code == ErrorCode::GroupIdNotFound.number();
+                partition.error_code = if is_renamed { ErrorCode::IllegalGeneration.number() } else { code };
             }
         }
         GroupReply::Failed(error) => {
@@ -169,6 +173,7 @@ fn answer(topics: Vec<OffsetCommitResponseTopic>, is_staged: bool) -> Finish {
     };
     let topic = |topic: &OffsetCommitResponseTopic| TopicCodes {
         name: topic.name.clone(),
+        topic_id: topic.topic_id,
         partitions: topic.partitions.iter().map(code).collect(),
     };
     let topics = topics.iter().map(topic).collect();
@@ -182,12 +187,4 @@ fn committed(partition: OffsetCommitRequestPartition) -> CommitPartition {
         leader_epoch: partition.committed_leader_epoch,
         metadata: partition.committed_metadata.unwrap_or_default(),
     }
-}
-
-/// Before version 9, and so in every TxnOffsetCommit, a missing group is reported as ILLEGAL_GENERATION.
-fn code_in(version: i16, code: i16) -> i16 {
-    if version < 9 && code == ErrorCode::GroupIdNotFound.number() {
-        return ErrorCode::IllegalGeneration.number();
-    }
-    code
 }

@@ -48,7 +48,11 @@ pub async fn add_partitions(task: VerbTask, request: AddPartitionsToTxnRequest) 
             partitions.extend(placed.map(|topic| (topic, partition_index as u32)));
             PartitionCode { partition_index, error_code: placed.err().map_or(0, ErrorCode::number) }
         };
-        topics.push(TopicCodes { name: topic.name, partitions: topic.partitions.into_iter().map(code).collect() });
+        topics.push(TopicCodes {
+            name: topic.name,
+            topic_id: [0; 16],
+            partitions: topic.partitions.into_iter().map(code).collect(),
+        });
     }
     let producer = map::identity((request.producer_id, request.producer_epoch));
     let is_refused = !may_write || partitions.is_empty() || first_code(&topics) != 0;

@@ -170,7 +170,11 @@ pub async fn abort(task: VerbTask, request: WriteTxnMarkersRequest) -> Finish {
                 let placed = found.and_then(|topic| map::place(&catalog, topic, partition_index));
                 PartitionCode { partition_index, error_code: placed.err().map_or(0, ErrorCode::number) }
             };
-            TopicCodes { name: topic.name, partitions: topic.partitions.into_iter().map(code).collect() }
+            TopicCodes {
+                name: topic.name,
+                topic_id: [0; 16],
+                partitions: topic.partitions.into_iter().map(code).collect(),
+            }
         };
         let topics: Vec<TopicCodes> = marker.topics.into_iter().map(codes).collect();
         if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.error_code == 0) {

@@ -4,10 +4,13 @@
 use crate::Text;
 
 crate::field::messages! {
-    /// Versions 0 to 4. The fields exist from version 3 on.
+    /// Versions 0 to 5.
     ApiVersionsRequest {
         client_software_name: Text [3.. => Text::EMPTY],
         client_software_version: Text [3.. => Text::EMPTY],
+        /// The cluster and the broker that the client has meant to reach, or neither (KIP-1242).
+        cluster_id: Option<Text> [5.. => None],
+        node_id: i32 [5.. => -1],
     }
 
     ApiVersionsResponse {

@@ -4,7 +4,7 @@
 use crate::Text;
 
 crate::field::messages! {
-    /// Versions 0 to 2.
+    /// Versions 0 to 3.
     DeleteGroupsRequest {
         groups_names: Vec<Text>,
     }
@@ -17,5 +17,6 @@ crate::field::messages! {
     DeletableGroupResult {
         group_id: Text,
         error_code: i16,
+        error_message: Option<Text> [3.. => None],
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The requests of transactional producers, and of the tools that inspect or abort transactions.
 
-use crate::Text;
+use crate::{Text, Uuid};
 
 crate::field::messages! {
     /// Versions 0 to 3. Later versions travel only between Apache Kafka's brokers.
@@ -23,8 +23,10 @@ crate::field::messages! {
         topics: Vec<TopicCodes>,
     }
 
+    /// Only TxnOffsetCommit has a version 6.
     TopicCodes {
-        name: Text,
+        name: Text [..=5 => Text::EMPTY],
+        topic_id: Uuid [6.. => [0; 16]],
         partitions: Vec<PartitionCode>,
     }
 
@@ -85,7 +87,7 @@ crate::field::messages! {
         topics: Vec<TopicCodes>,
     }
 
-    /// Versions 0 to 5.
+    /// Versions 0 to 6.
     TxnOffsetCommitRequest {
         transactional_id: Text,
         group_id: Text,
@@ -98,7 +100,8 @@ crate::field::messages! {
     }
 
     TxnOffsetCommitRequestTopic {
-        name: Text,
+        name: Text [..=5 => Text::EMPTY],
+        topic_id: Uuid [6.. => [0; 16]],
         partitions: Vec<TxnOffsetCommitRequestPartition>,
     }
 

@@ -114,8 +114,7 @@ fn limits_of(cx: &Cx<'_>, session: &ShareSession, request: &ShareFetchRequest) -
     Acquire {
         records_max: u32::try_from(request.max_records).unwrap_or(0),
         bytes_max: u32::try_from(request.max_bytes).unwrap_or(0).min(allowed_bytes),
-        // A waiting poll keeps its configs, and its dead-letter topic.
-        wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0).min(session::RULES_AGE_MAX_MS),
+        wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
         poll: cx.sequence.into(),
         form: Form::Batches { fills_batch: request.share_acquire_mode != RECORD_LIMIT },
         ends_with_connection: true,
@@ -231,6 +230,8 @@ impl Fetch {
     }
 
     async fn poll(&mut self, task: &Task) -> Vec<LeasedBatches> {
+        // A waiting poll keeps its configs and its dead-letter topic, so the poll must end when they expire.
+        self.acquire.wait_ms = self.acquire.wait_ms.min(session::rules_left_ms(task, &self.session));
         let mut wait_ms = self.acquire.wait_ms;
         if !self.sources.is_empty() {
             let places: Vec<_> = self.sources.iter().map(|(_, place)| (place.shard, place.partition)).collect();

@@ -9,4 +9,4 @@ pub mod fetch;
 pub mod heartbeat;
 pub mod offsets;
 mod opening;
-mod session;
+pub mod session;

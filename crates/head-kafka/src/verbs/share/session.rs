@@ -38,7 +38,7 @@ pub const NO_LEADER: LeaderIdAndEpoch = LeaderIdAndEpoch { leader_id: -1, leader
 /// The longest member id, as in Apache Kafka: a UUID with dashes.
 const MEMBER_ID_BYTES_MAX: usize = 36;
 /// A session asks for its group's configs this often.
-pub const RULES_AGE_MAX_MS: u64 = 1_000;
+const RULES_AGE_MAX_MS: u64 = 1_000;
 /// A session that has configs waits this long for newer ones, so that an absent coordinator stops no consumer.
 const RULES_WAIT_MS: u64 = 100;
 /// A request fails after this many conflicts over the sources of its dead-letter topic, or after this wait for one.
@@ -97,6 +97,29 @@ pub async fn rules(task: &Task, session: &mut ShareSession) -> Result<Rules, Ref
     };
     session.rules = Some((rules.clone(), now.mono_us));
     Ok(rules)
+}
+
+/// The time until the session must ask for its group's configs again.
+pub fn rules_left_ms(task: &Task, session: &ShareSession) -> u64 {
+    let age_us = session.rules.as_ref().map_or(0, |(_, asked_us)| task.now().mono_us.saturating_sub(*asked_us));
+    RULES_AGE_MAX_MS.saturating_sub(age_us / 1_000)
+}
+
+/// Waits until no session and no waiting poll of these groups still has the configs from before this call.
+///
+/// The client that has changed a config would otherwise write records that a consumer gets under the old value, such
+/// as an aborted record after a change to `read_committed`. A group that is no share group costs no wait.
+pub async fn await_old_rules(task: &Task, groups: Vec<Text>) {
+    let due_us = task.now().mono_us_after_ms(RULES_AGE_MAX_MS + RULES_WAIT_MS);
+    // Unchecked: the caller may change these groups, and learns nothing of the answers.
+    let broker = task.as_system();
+    let mut requests =
+        asks::GroupRequests::new(&broker, groups.into_iter().map(|group| Ask::ShareRules(NamedGroup { group })));
+    while let Some((_, reply)) = requests.next_reply().await {
+        if !matches!(reply, asks::GroupReply::Answer(Answer::ShareRules(rules)) if !rules.exists) {
+            return task.sleep_until(due_us).await;
+        }
+    }
 }
 
 /// The outcome of the records that a group gives up.
