@@ -20,7 +20,8 @@ use crate::memory::Budget;
 use crate::session::{CallId, Session};
 use crate::settings::Values;
 use bytes::Bytes;
-use model::{ConnectionId, Now, ShardId};
+use model::batch::Record;
+use model::{ConnectionId, NamespaceId, Now, ShardId};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -62,10 +63,25 @@ pub struct Opening {
     pub memory: Budget,
     pub slots: Slots,
     pub unseal: Unseal,
+    pub decode: DecodeValue,
+}
+
+/// Reads a record's value by the schema that the record names in the namespace's registry. Never blocks.
+pub type DecodeValue = Arc<dyn Fn(NamespaceId, &Record<'_>) -> SchemaDecoding + Send + Sync>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SchemaDecoding {
+    /// The record names no schema.
+    Unnamed,
+    Json(String),
+    /// The registry lacks the schema, or the value does not fit that schema.
+    Unfit,
+    /// The driver is fetching the schema. Ask again soon.
+    Pending,
 }
 
 impl Opening {
-    /// For tests: no settings, no limit on memory, and every sealed text opens as itself.
+    /// For tests: no settings, no limit on memory, no schemas, and every sealed text opens as itself.
     pub fn plain(shard: ShardId, connection: ConnectionId, seed: u64, now: Now) -> Opening {
         Opening {
             shard,
@@ -76,6 +92,7 @@ impl Opening {
             memory: Budget::new("", usize::MAX),
             slots: Slots::default(),
             unseal: Arc::new(|_, sealed| Some(sealed.to_owned())),
+            decode: Arc::new(|_, _| SchemaDecoding::Unnamed),
         }
     }
 }

@@ -112,7 +112,7 @@ pub enum SnsVerb {
     /// Creates a topic with the broker's defaults, unless the topic exists. `stored` joins its stored settings.
     CreateTopic {
         name: String,
-        partition_count: Option<u32>,
+        is_fifo: bool,
         stored: BTreeMap<String, String>,
     },
     /// Creates or changes a subscription. A pending one brings its whole `url`, which is then asked to confirm.

@@ -7,15 +7,17 @@
 //!
 //! Must not know: triggers. Source: Amazon EventBridge API Reference, `PutEvents`; its User Guide, "Event structure".
 
+use crate::api::publish::append_one;
 use crate::errors::{Kind, Refusal};
 use crate::record::Message;
-use crate::sns::publish::{append, trace_headers};
+use crate::sns::publish::trace_headers;
 use crate::sns::wire::SnsError;
 use crate::sqs::addresses::ACCOUNT;
 use crate::sqs::wire::{BATCH_ENTRIES_MAX, REQUEST_ID, TARGET, json::is_within_bounds};
 use crate::{Call, Request, Response, sqs};
 use chrono::{DateTime, Datelike, SecondsFormat};
 use contract::sns::{ENVELOPE_SCHEMA, uuid};
+use contract::tasks::TopicView;
 use kernel::api::find::ID_HEADER;
 use kernel::auth::Action;
 use kernel::catalog::Topic;
@@ -116,12 +118,12 @@ async fn put_events(call: &Call, request: &Request) -> Result<Value, SnsError> {
     let send = |entry: Entry| {
         let topic = bus(call, entry.event_bus_name.as_deref()).map_err(error_of)?;
         let id = uuid(call.random());
-        Ok((append(call, &topic, message(call, request, entry, &id)?, &spread), id))
+        Ok((append_one(call, &TopicView::of(topic), message(call, request, entry, &id)?, &spread, false), id))
     };
     let mut results: Vec<Result<String, SnsError>> = Vec::new();
     for sent in Vec::from_iter(entries.into_iter().map(send)) {
         results.push(match sent {
-            Ok((offset, id)) => offset.await.map(|_| id).map_err(error_of),
+            Ok((position, id)) => position.await.map(|_| id).map_err(error_of),
             Err(error) => Err(error),
         });
     }

@@ -5,18 +5,16 @@
 //! Invariant: the status 202 follows the sync, whatever the topic's own setting allows.
 
 use crate::api::names::{decoded, find_topic};
+use crate::api::publish::{append_one, stored};
 use crate::errors::{Kind, Refusal};
 use crate::login::VHOST;
-use crate::record::{self, Message};
-use crate::{Call, ORIGIN, Request, Response};
+use crate::record::Message;
+use crate::{Call, Request, Response};
 use bytes::Bytes;
 use contract::inbound::{InboundError, SignedRequest, VerifiedRequest};
 use contract::login::{DriverReply, DriverRequest};
-use kernel::api::command::Publish;
+use kernel::api::deduplication::{AWS_ID, window_ms};
 use kernel::auth::Action;
-use kernel::{Reply, limits::overload};
-use model::partitioner::place_of;
-use serde_json::json;
 use std::sync::Arc;
 
 const PREFIX: &str = "/webhooks/";
@@ -39,9 +37,9 @@ async fn receive(call: &Call, request: Request) -> Result<Response, Refusal> {
     let name = decoded(&request.path[PREFIX.len()..])?;
     let namespace = request.parameter(VHOST).map(Arc::from);
     let Request { headers, body, .. } = request;
-    let signed = SignedRequest { namespace, name, headers, body: body.clone() };
+    let signed = SignedRequest { namespace, name: name.clone(), headers, body: body.clone() };
     match call.ask_driver(DriverRequest::Verify(Box::new(signed))).await {
-        DriverReply::Verified(Ok(verified)) => publish(call, *verified, body).await,
+        DriverReply::Verified(Ok(verified)) => publish(call, &name, *verified, body).await,
         DriverReply::Verified(Err(InboundError::Unverified)) => {
             Err(Kind::Credentials.because("the signature is wrong or too old, or the inbound webhook does not exist"))
         }
@@ -51,27 +49,15 @@ async fn receive(call: &Call, request: Request) -> Result<Response, Refusal> {
 }
 
 /// The delivery id is the record's key, so a repeated delivery reaches the partition of the first delivery.
-async fn publish(call: &Call, verified: VerifiedRequest, body: Bytes) -> Result<Response, Refusal> {
+async fn publish(call: &Call, name: &str, verified: VerifiedRequest, body: Bytes) -> Result<Response, Refusal> {
     let VerifiedRequest { ctx, topic, delivery_id, headers } = verified;
     let owner = Call { task: call.acting_as(ctx), ..call.clone() };
     let topic = find_topic(&owner, &topic, Action::Write)?;
-    let key = delivery_id.map(Bytes::from);
-    let index = place_of(key.as_deref().unwrap_or(&call.random()), topic.unreserved_count());
-    let at = topic.partition(index as u32).ok_or_else(Refusal::unexpected)?;
-    let has_keys = key.is_some();
-    let headers = headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-    let publish = Publish {
-        partition: at.partition,
-        leader_epoch: None,
-        batch: record::batch_of(&[Message { key, subject: None, headers, body }], call.now().wall_ms as i64),
-        has_keys,
-        origin: ORIGIN,
-        feeds_queues: true,
-        needs_sync: true,
-        transaction: None,
-    };
-    let Reply::Published(published) = owner.ask(at.shard, overload::publish(publish, topic.settings())).await else {
-        return Err(Refusal::unexpected());
-    };
-    Ok(Response::json(202, &json!({ "count": 1, "partition": index, "offset": published?.base_offset.0 })))
+    let mut headers = Vec::from_iter(headers.into_iter().map(|(name, value)| (name.into(), value.into())));
+    if let Some(id) = delivery_id.as_ref().filter(|_| window_ms(&topic.settings().stored).is_some()) {
+        // An id in this header also holds for another body. Stripe changes a count in an event that it sends again.
+        headers.push((AWS_ID.into(), format!("{name} {id}").into()));
+    }
+    let message = Message { key: delivery_id.map(Bytes::from), subject: None, headers, body };
+    Ok(stored(&[append_one(&owner, &topic, message, &call.random(), true).await?]))
 }

@@ -124,6 +124,7 @@ impl SessionRunner {
             memory: self.shared.sessions.clone(),
             slots: self.slots,
             unseal: Arc::new(move |purpose, sealed| keeper.logins.keyring.unseal(purpose, sealed)),
+            decode: crate::validation::decoder(node.clone()),
         });
         let fetches = Fetches::default();
         let requests = JoinSet::new();

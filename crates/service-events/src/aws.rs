@@ -84,7 +84,7 @@ pub(crate) fn notification(delivery: &Delivery, event: &Event<'_>) -> Result<Out
     // A CloudEvent in structured mode is a message as a whole, so the event's data would be too little.
     let message = match (&own_body, event.encoding()) {
         (Some(body), _) => body.as_bytes(),
-        (None, Some(_)) => event.decoded_data().map_err(|_| TransformError::Encoded)?,
+        (None, Some(_)) => event.decoded_data().map_err(TransformError::Unreadable)?,
         (None, None) => record.value.unwrap_or_default(),
     };
     if message.len() > MESSAGE_BYTES_MAX {

@@ -5,7 +5,8 @@
 //! Invariants:
 //! - Every record yields an event, and always the same event.
 //! - The data is parsed at most once, and only for a pattern that names `data`.
-//! - Patterns and transforms read compressed data inflated. A copy without a transform keeps the compressed bytes.
+//! - Patterns and transforms read compressed data inflated, and data with a schema as JSON. A copy without a transform
+//!   keeps the original bytes.
 
 use crate::aws;
 use crate::encoding::{self, DECODED_BYTES_MAX};
@@ -14,6 +15,7 @@ use crate::pattern::Undecided;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use contract::cloud_event::{self as format, is_json};
+use contract::service::SchemaDecoding;
 use model::batch::Record;
 use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE, Mode, PARTITION_KEY, Spelling, content_type_of};
 use model::fanout;
@@ -48,7 +50,7 @@ pub struct Position<'a> {
 }
 
 /// One event, which borrows from its record.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Event<'a> {
     event: CloudEvent<'a>,
     record: Record<'a>,
@@ -57,6 +59,8 @@ pub struct Event<'a> {
     encoding: Option<String>,
     decoded: OnceCell<Result<Vec<u8>, Undecided>>,
     is_unpacked: bool,
+    decode: &'a dyn Fn(&Record<'_>) -> SchemaDecoding,
+    by_schema: OnceCell<SchemaDecoding>,
     attribute_fields: OnceCell<Field<'a>>,
     header_fields: OnceCell<Field<'a>>,
     sns_fields: OnceCell<Field<'a>>,
@@ -84,6 +88,8 @@ impl<'a> Event<'a> {
             encoding: encoding.filter(|_| !is_unpacked),
             decoded,
             is_unpacked,
+            decode: &|_| SchemaDecoding::Unnamed,
+            by_schema: OnceCell::new(),
             is_cloud_event: event.is_some(),
             event: event.unwrap_or_else(|| plain(record, at)),
             record: *record,
@@ -93,6 +99,12 @@ impl<'a> Event<'a> {
             data_field: OnceCell::new(),
             json: OnceCell::new(),
         }
+    }
+
+    /// Lets patterns and transforms read data with a schema. `decode` runs at most once, and only on demand.
+    #[must_use]
+    pub fn with_schemas(self, decode: &'a dyn Fn(&Record<'_>) -> SchemaDecoding) -> Event<'a> {
+        Event { decode, ..self }
     }
 
     /// The event of a record with this body and without headers: a CloudEvent in structured mode, or plain data.
@@ -145,9 +157,36 @@ impl<'a> Event<'a> {
         self.decoded.get_or_init(|| encoding::decode(encoding, self.data())).as_deref().map_err(|why| *why)
     }
 
-    /// The bytes that decompression has produced so far, at most.
+    /// The data as JSON by the schema that the record names. `None` if the record names none.
+    ///
+    /// # Errors
+    /// The schema is missing or has not arrived yet, or the data does not fit it.
+    pub(crate) fn data_by_schema(&self) -> Result<Option<&str>, Undecided> {
+        // A schema describes the record's value, which in structured mode is more than the data.
+        let is_value = self.encoding.is_none() && self.record.value.is_some_and(|it| std::ptr::eq(it, self.data()));
+        match self
+            .by_schema
+            .get_or_init(|| if is_value { (self.decode)(&self.record) } else { SchemaDecoding::Unnamed })
+        {
+            SchemaDecoding::Unnamed => Ok(None),
+            SchemaDecoding::Json(json) => Ok(Some(json)),
+            SchemaDecoding::Unfit | SchemaDecoding::Pending => Err(Undecided::Schema),
+        }
+    }
+
+    /// True if somebody has needed the data before its schema has arrived. The caller must read the record again later.
+    pub(crate) fn awaits_schema(&self) -> bool {
+        self.by_schema.get() == Some(&SchemaDecoding::Pending)
+    }
+
+    /// The bytes that decompression and schemas have produced so far, at most.
     pub(crate) fn inflated_bytes(&self) -> usize {
-        self.decoded.get().map_or(0, |decoded| decoded.as_ref().map_or(DECODED_BYTES_MAX, Vec::len))
+        let by_schema = match self.by_schema.get() {
+            Some(SchemaDecoding::Json(json)) => json.len(),
+            Some(SchemaDecoding::Unfit) => DECODED_BYTES_MAX,
+            Some(SchemaDecoding::Unnamed | SchemaDecoding::Pending) | None => 0,
+        };
+        by_schema + self.decoded.get().map_or(0, |decoded| decoded.as_ref().map_or(DECODED_BYTES_MAX, Vec::len))
     }
 
     /// The event for structured mode, which has no header for an encoding. Data that the broker cannot decode stays as
@@ -190,7 +229,10 @@ impl<'a> Event<'a> {
         self.json.get_or_init(|| {
             let mut event = self.structured();
             let mut json = Vec::new();
-            if !is_json(event.content_type()) && self.may_be_json(&event.data) && is_valid_json(&event.data) {
+            if let Ok(Some(data)) = self.data_by_schema() {
+                event = Cow::Owned(CloudEvent::new(self.event.attributes().to_vec(), data.as_bytes()));
+                event.to_mut().set(Attribute::text(DATA_CONTENT_TYPE, JSON));
+            } else if !is_json(event.content_type()) && self.may_be_json(&event.data) && is_valid_json(&event.data) {
                 event.to_mut().set(Attribute::text(DATA_CONTENT_TYPE, JSON));
             }
             format::write(&event, &mut json);
@@ -224,6 +266,9 @@ impl<'a> Event<'a> {
     }
 
     fn parse_data(&self) -> Result<Option<Field<'a>>, Undecided> {
+        if let Some(json) = self.data_by_schema()? {
+            return Ok(data_field(json.as_bytes(), true)?.map(Field::into_owned));
+        }
         if let (Cow::Borrowed(data), None) = (&self.event.data, &self.encoding) {
             return data_field(data, self.may_be_json(data));
         }

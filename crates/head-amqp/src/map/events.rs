@@ -4,7 +4,7 @@
 //! The record holds each attribute as text under its stored name. The header `amqp` then has these marks:
 //! ```text
 //! spelling u8 | for each header { its usual mark (`typed.rs`), or for an attribute:
-//!                                 tag u8 plus 0x80 | length + 1 varint and the typed value, or 0 if equal to the text }
+//!                  tag u8 plus 0x80 | length + 1 varint and the typed value, or 0 if equal to the text }
 //! ```
 //! Source: the AMQP binding of CloudEvents 1.0.2, which is written for AMQP 1.0.
 

@@ -12,7 +12,7 @@ mod events;
 mod leases;
 pub(crate) mod names;
 mod position;
-mod publish;
+pub(crate) mod publish;
 mod query;
 
 pub(crate) use events::EventStream;

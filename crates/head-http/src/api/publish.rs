@@ -20,6 +20,8 @@ use kernel::api::error::PublishError;
 use kernel::api::queue::{Atomic, Attributes, Promise, QueueError, Route};
 use kernel::auth::{Action, Sender};
 use kernel::{Command, Reply, limits::overload};
+use model::PartitionId;
+use model::batch::Batch;
 use model::partitioner::place_of;
 use serde_json::json;
 use std::sync::Arc;
@@ -204,20 +206,62 @@ fn partitions(call: &Call, topic: &TopicView, messages: &[Message]) -> Vec<usize
 async fn append(call: &Call, topic: &TopicView, index: usize, messages: Vec<Message>) -> Result<Response, Refusal> {
     let at = topic.partition(index as u32).ok_or_else(Refusal::unexpected)?;
     let count = messages.len();
-    let publish = Publish {
-        partition: at.partition,
-        leader_epoch: None,
-        batch: record::batch_of(&messages, call.now().wall_ms as i64),
-        has_keys: messages.into_iter().all(|message| message.key.is_some()),
-        origin: ORIGIN,
-        feeds_queues: true,
-        needs_sync: false,
-        transaction: None,
-    };
+    let batch = record::batch_of(&messages, call.now().wall_ms as i64);
+    let publish = publish_of(at.partition, batch, messages.into_iter().all(|message| message.key.is_some()));
     let Reply::Published(published) = call.ask(at.shard, overload::publish(publish, topic.settings())).await else {
         return Err(Refusal::unexpected());
     };
     Ok(Response::json(202, &json!({ "count": count, "partition": index, "offset": published?.base_offset.0 })))
+}
+
+/// Sends one message of SNS, EventBridge or an inbound webhook at once, and returns the future of its position.
+///
+/// `spread` picks the partition if there is no key. The shard keeps the order of the calls.
+pub(crate) fn append_one(
+    call: &Call,
+    topic: &TopicView,
+    message: Message,
+    spread: &[u8],
+    needs_sync: bool,
+) -> impl Future<Output = Result<Position, Refusal>> + use<> {
+    let partition = place_of(message.key.as_deref().unwrap_or(spread), topic.unreserved_count()) as u32;
+    let batch = record::batch_of(std::slice::from_ref(&message), call.now().wall_ms as i64);
+    let asked = if deduplication::window_ms(&topic.settings().stored).is_some() {
+        let attributes = Attributes::of_first(&batch).map(Box::new);
+        let plain = Route::plain(topic.name().clone(), vec![message.routing_key()], batch, ORIGIN);
+        let route =
+            Route { partition: Some(partition), attributes, promise: Promise::Answer, may_be_retry: true, ..plain };
+        check_storable(topic, &message, &route).map_err(Refusal::from).map(|()| {
+            call.ask(call.home_shard(), Command::Atomic(Box::new(Atomic { routes: vec![route], settles: Vec::new() })))
+        })
+    } else {
+        topic.partition(partition).ok_or_else(Refusal::unexpected).map(|at| {
+            let publish = Publish { needs_sync, ..publish_of(at.partition, batch, message.key.is_some()) };
+            call.ask(at.shard, overload::publish(publish, topic.settings()))
+        })
+    };
+    async move {
+        match asked?.await {
+            Reply::Published(published) => Ok(Position { partition, offset: Some(published?.base_offset) }),
+            Reply::Stored(positions) => positions.first().copied().ok_or_else(Refusal::unexpected),
+            // The topic has lost its window in the meantime.
+            Reply::Committed(routed) => Ok(routed.map(|_| Position { partition, offset: None })?),
+            _ => Err(Refusal::unexpected()),
+        }
+    }
+}
+
+fn publish_of(partition: PartitionId, batch: Batch, has_keys: bool) -> Publish {
+    Publish {
+        partition,
+        leader_epoch: None,
+        batch,
+        has_keys,
+        origin: ORIGIN,
+        feeds_queues: true,
+        needs_sync: false,
+        transaction: None,
+    }
 }
 
 /// Refuses a message now if the topic would drop the message later, when no publisher listens.
@@ -241,12 +285,12 @@ async fn submit(task: &Task, routes: Vec<Route>, needs_positions: bool) -> Reply
 }
 
 /// The answer of a topic that deduplicates. Like [`append`], it has a position only if all messages follow each other.
-fn stored(positions: &[Position]) -> Response {
+pub(crate) fn stored(positions: &[Position]) -> Response {
     let count = positions.len();
-    let follows = |pair: &[Position]| {
+    let is_consecutive = |pair: &[Position]| {
         pair[0].partition == pair[1].partition && pair[0].offset.map(|it| it.0 + 1) == pair[1].offset.map(|it| it.0)
     };
-    match positions.first().filter(|_| positions.windows(2).all(follows)) {
+    match positions.first().filter(|_| positions.windows(2).all(is_consecutive)) {
         Some(&Position { partition, offset: Some(offset) }) => {
             Response::json(202, &json!({ "count": count, "partition": partition, "offset": offset.0 }))
         }

@@ -16,29 +16,27 @@ use super::Service;
 use super::table::{CONTENT_BASED, MESSAGE_BYTES, MESSAGE_BYTES_DEFAULT, SCOPE};
 use super::topics::{attribute, is_fifo};
 use super::wire::{Outcome, Parameters, SnsError};
+use crate::Request;
+use crate::api::publish::append_one;
 use crate::errors::Refusal;
-use crate::record::{self, Message};
+use crate::record::Message;
 use crate::sqs::addresses::is_plain;
 use crate::sqs::record::checked_attribute;
 use crate::sqs::wire::{AttributeValue, BATCH_ENTRIES_MAX};
-use crate::{Call, ORIGIN, Request};
 use bytes::Bytes;
 use contract::cloud_event::TRACE_HEADERS;
 use contract::sns::{self, Attribute, METADATA_BYTES_MAX, METADATA_HEADER, Metadata};
 use contract::tasks::TopicView;
-use kernel::api::command::Publish;
+use kernel::api::deduplication::{AWS_ID as DEDUPLICATION_ID, WINDOW, window_ms};
 use kernel::api::find::ID_HEADER;
 use kernel::auth::Action;
 use kernel::catalog::Topic;
-use kernel::{Reply, limits::overload};
 use model::base64;
 use model::cloud_event::CONTENT_TYPE;
-use model::partitioner::place_of;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-const DEDUPLICATION_ID: &str = "MessageDeduplicationId";
 const GROUP_ID: &str = "MessageGroupId";
 const SUBJECT_CHARS_MAX: usize = 100;
 const ENTRY_ID_BYTES_MAX: usize = 80;
@@ -61,39 +59,6 @@ pub(crate) fn trace_headers(request: &Request) -> impl Iterator<Item = (Bytes, B
         let value = request.header(name).filter(|value| value.len() <= TRACE_BYTES_MAX)?;
         Some((name.into(), value.to_owned().into()))
     })
-}
-
-/// Sends one record at once, and returns the future of its offset. `spread` picks the partition if there is no key.
-///
-/// This is the only place that publishes for SNS and EventBridge. Each message is a command of its own, so each gets
-/// its own answer, and the shard keeps the order of the calls.
-pub(crate) fn append(
-    call: &Call,
-    topic: &Arc<Topic>,
-    message: Message,
-    spread: &[u8],
-) -> impl Future<Output = Result<u64, Refusal>> + use<> {
-    let topic = TopicView::of(topic.clone());
-    let index = place_of(message.key.as_deref().unwrap_or(spread), topic.unreserved_count());
-    let asked = topic.partition(index as u32).map(|at| {
-        let publish = Publish {
-            partition: at.partition,
-            leader_epoch: None,
-            has_keys: message.key.is_some(),
-            batch: record::batch_of(&[message], call.now().wall_ms as i64),
-            origin: ORIGIN,
-            feeds_queues: true,
-            needs_sync: false,
-            transaction: None,
-        };
-        call.ask(at.shard, overload::publish(publish, topic.settings()))
-    });
-    async move {
-        let Reply::Published(published) = asked.ok_or_else(Refusal::unexpected)?.await else {
-            return Err(Refusal::unexpected());
-        };
-        Ok(published?.base_offset.0)
-    }
 }
 
 fn bytes_max(topic: &Topic) -> usize {
@@ -201,11 +166,18 @@ impl Service {
 
     async fn publish(&self, topic: &Arc<Topic>, messages: Vec<Outgoing>) -> Vec<Outcome<Value>> {
         let spread = self.call.random();
-        let sent = messages.into_iter().map(|it| (append(&self.call, topic, it.message, &spread), it.metadata));
+        let topic = TopicView::of(topic.clone());
+        // Each message is a command of its own, so each gets its own answer.
+        let sent =
+            messages.into_iter().map(|it| (append_one(&self.call, &topic, it.message, &spread, false), it.metadata));
         let mut results = Vec::new();
-        for (offset, metadata) in Vec::from_iter(sent) {
-            results.push(offset.await.map_err(SnsError::from).map(|offset| {
-                let Metadata { message_id, sequence_number, .. } = metadata.placed_at(offset);
+        for (position, metadata) in Vec::from_iter(sent) {
+            results.push(position.await.map_err(SnsError::from).map(|position| {
+                // Only a FIFO topic that a pool has placed away from its home shard tells no offset.
+                let Metadata { message_id, sequence_number, .. } = match position.offset {
+                    Some(offset) => metadata.placed_at(offset.0),
+                    None => metadata,
+                };
                 json!({ "MessageId": message_id, "SequenceNumber": sequence_number })
             }));
         }
@@ -269,6 +241,9 @@ impl Service {
             }
             it.message_id = sns::uuid(self.call.random());
             return Ok((ID_HEADER.into(), it.message_id.clone().into()));
+        }
+        if window_ms(&topic.settings.stored).is_none() {
+            return Err(SnsError::invalid("TopicArn", format!("A FIFO topic needs the setting {WINDOW}=300000.")));
         }
         let why = "The MessageGroupId parameter is required for FIFO topics";
         let group = group.ok_or_else(|| SnsError::invalid(GROUP_ID, why))?;

@@ -170,10 +170,9 @@ impl Service {
         self.require(&name, Action::Create)?;
         let answer = json!({ "TopicArn": self.topic_arn(&name) });
         let Some(existing) = self.call.catalog().by_name(&self.call.ctx, &name).map(|it| Attributes::of(it)) else {
-            // One partition gives a FIFO topic one sequence of numbers, and one scope for its deduplication ids.
-            let partition_count = is_fifo(&name).then_some(1);
+            let is_fifo = is_fifo(&name);
             let stored = wanted.stored().collect();
-            return self.administer(SnsVerb::CreateTopic { name, partition_count, stored }).await.map(|_| answer);
+            return self.administer(SnsVerb::CreateTopic { name, is_fifo, stored }).await.map(|_| answer);
         };
         if attributes.keys().any(|name| existing.0.get(name) != wanted.0.get(name)) {
             return Err(SnsError::invalid("Attributes", "Topic already exists with different attributes"));

@@ -527,7 +527,7 @@ mod tests {
     #[test]
     fn all_settings_are_listed_with_where_they_come_from() {
         let config = check("retention.ms", "5").unwrap();
-        assert_eq!(config.all().count(), 44);
+        assert_eq!(config.all().count(), 45);
         assert!(config.all().any(|row| row == ("retention.ms", "5", Source::Topic)));
         assert!(config.all().any(|row| row == ("retention.bytes", "-1", Source::Default)));
     }

@@ -18,6 +18,8 @@ use kernel::Ctx;
 use kernel::api::coordinator::RequestClass;
 use kernel::auth::Action;
 
+/// The topic that [`ReadCommits`] reads.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// An embedded message of the wire travels in its newest layout.
 const FORMAT: Format = Format { version: i16::MAX, flexible: true };
 
@@ -301,7 +303,7 @@ crate::wire::field::messages! {
     CommitRecords {
         /// No record has had an offset as high as `from_offset` since the coordinator's start.
         is_out_of_range: bool,
-        /// Of the first wanted record, or -1.
+        /// The offset and the time of the first wanted record, or -1.
         first_offset: i64,
         first_timestamp_ms: i64,
         /// The offset behind the last record, but at least `from_offset`.
@@ -442,7 +444,7 @@ impl Ask {
             Ok(34 | 35) => Action::Delete,
             // List filters its answer instead.
             Ok(8) => return true,
-            Ok(11) => return who.may_topic(super::offsets_topic::NAME, Action::Read),
+            Ok(11) => return who.may_topic(OFFSETS_TOPIC, Action::Read),
             _ => return false,
         };
         Text::read(&mut reader, FORMAT).is_ok_and(|group| who.may_group(group.as_str(), action))

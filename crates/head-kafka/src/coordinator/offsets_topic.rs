@@ -17,7 +17,6 @@ use model::batch::{self, NewRecord, Numbering};
 use model::{LeaderEpoch, NamespaceId, Now, Offset};
 use std::collections::BTreeMap;
 
-pub const NAME: &str = "__consumer_offsets";
 /// The same in every namespace. A random id has other bits for its version.
 pub const ID: Uuid = *b"consumer\0offsets";
 /// One answer ends after this size, and has at most this many records.

@@ -87,7 +87,7 @@ fn a_topic_is_described_with_overrides_and_defaults() {
     for mut client in clients() {
         client.make_topic_with("t", 1, &[("retention.bytes", "5")]);
         let result = describe(&mut client, TOPIC, "t", None);
-        assert_eq!((result.error_code, result.configs.len()), (0, 44));
+        assert_eq!((result.error_code, result.configs.len()), (0, 45));
         let row = |name: &str| result.configs.iter().find(|row| row.name.as_str() == name).unwrap();
         let given = row("retention.bytes");
         assert_eq!((given.value.as_deref(), given.config_source, given.config_type), (Some("5"), 1, 5));
@@ -119,7 +119,7 @@ fn only_requested_keys_are_described() {
             assert!(answer.results[0].configs[1].documentation.as_ref().unwrap().starts_with("Harmless here."));
         }
     }
-    assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).configs.len(), 44, "no key is every key");
+    assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).configs.len(), 45, "no key is every key");
 }
 
 #[test]

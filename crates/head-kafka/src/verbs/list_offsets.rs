@@ -4,7 +4,7 @@
 use super::offsets_topic;
 use super::outcome::first_error;
 use super::task::{self, Finish, VerbTask};
-use crate::coordinator::offsets_topic::NAME;
+use crate::coordinator::messages::OFFSETS_TOPIC;
 use crate::errors;
 use crate::map::{self, IsolationLevel, OffsetQuery};
 use crate::wire::ErrorCode;
@@ -31,7 +31,7 @@ pub async fn run(task: VerbTask, request: ListOffsetsRequest) -> Finish {
         for partition in &topic.partitions {
             let response = if !seen.insert(partition.partition_index) {
                 refuse(partition, ErrorCode::InvalidRequest)
-            } else if topic.name.as_str() == NAME {
+            } else if topic.name.as_str() == OFFSETS_TOPIC {
                 // Each lookup walks all commits, so a request gets only one.
                 let is_repeated = partition.partition_index == 0 && std::mem::replace(&mut has_read_commits, true);
                 let located = match is_repeated {

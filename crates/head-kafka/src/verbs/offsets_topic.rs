@@ -7,8 +7,8 @@
 use super::asks::{self, GroupReply};
 use super::context::Cx;
 use crate::acl;
-use crate::coordinator::messages::{Answer, Ask, CommitRecords, ReadCommits};
-use crate::coordinator::offsets_topic::{ID, NAME};
+use crate::coordinator::messages::{Answer, Ask, CommitRecords, OFFSETS_TOPIC as NAME, ReadCommits};
+use crate::coordinator::offsets_topic::ID;
 use crate::map::{self, TopicKey};
 use crate::wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsPartitionResponse};
 use crate::wire::messages::metadata::{MetadataPartition, MetadataRequestTopic, MetadataTopic};

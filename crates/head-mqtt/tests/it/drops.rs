@@ -80,6 +80,7 @@ fn case(reason: DropReason) -> Option<Rig> {
         | DropReason::Retention
         | DropReason::Recalled
         | DropReason::Invalid
+        | DropReason::Duplicate
         | DropReason::Undecided => return None,
     }
     Some(rig)

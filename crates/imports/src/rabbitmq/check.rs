@@ -86,6 +86,8 @@ fn check_listeners(report: &mut Report, overview: &Value) {
         match protocol.trim_end_matches("/ssl").rsplit(['/', '-']).next() {
             Some("amqp" | "mqtt" | "http" | "https" | "prometheus" | "clustering")
                 if !protocol.contains("web-amqp") => {}
+            // A Polylog node can play the source in a rehearsal.
+            Some("kafka" | "rocketmq" | "web") => {}
             _ => judged.add(Verdict::Refused, "protocol", Some(protocol), NO_PROTOCOL),
         }
     }

@@ -336,7 +336,7 @@ pub struct Properties {
     /// only the new definitions as orphans, and not the changed ones.
     pub rewrites_definitions: bool,
     /// The timer gets the queues' time, which never jumps, because the queues have written the deadlines.
-    pub follows_queue_clock: bool,
+    pub uses_queue_clock: bool,
     /// The number of another coordinator that gets this coordinator's pairs as [`ShardChange::Followed`].
     pub follower: Option<u8>,
     /// Tells authorization which names hold the head's copies of other topics' records.

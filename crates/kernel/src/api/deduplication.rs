@@ -30,9 +30,9 @@ const ID_HEADERS: [(&[u8], Scope); 4] = [
 /// Among which messages of one destination an id must be unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// Those of one user. The same id with another body is refused.
+    /// The messages of one user. The same id with another body is refused.
     User,
-    /// Those of all users that give [`AWS_ID`]. As on AWS, the same id with another body is a duplicate too.
+    /// The messages of all users that give [`AWS_ID`]. As on AWS, the same id with another body is a duplicate too.
     Destination,
 }
 

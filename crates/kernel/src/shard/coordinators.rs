@@ -336,7 +336,7 @@ impl CoordinatorOps<'_> {
         let queue_now = self.queues.time_at(now);
         self.ask_each(now, |machine| {
             machine.poll_timeout().filter(|due_us| *due_us <= now.mono_us)?;
-            Some(machine.handle_timeout(if machine.properties().follows_queue_clock { queue_now } else { now }))
+            Some(machine.handle_timeout(if machine.properties().uses_queue_clock { queue_now } else { now }))
         });
     }
 

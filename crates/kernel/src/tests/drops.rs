@@ -110,6 +110,13 @@ fn cases(reason: DropReason, life: Lifetime) -> Vec<System> {
             let recall = Recall { topic: "t".into(), id: "id".into(), due_ms: system.now.wall_ms + 100 };
             vec![later(after(system, Command::Recall(recall)))]
         }
+        DropReason::Duplicate => {
+            let stored = [(crate::api::deduplication::WINDOW.into(), "60000".into())].into();
+            let record = NewRecord { headers: vec![("message-id".into(), Some("1".into()))], ..NewRecord::default() };
+            let batch = build(&[record], super::client::WRITER.numbering());
+            let retry = || send(Route { batch: batch.clone(), may_be_retry: true, ..route("t", "k") });
+            vec![after(after(with_topic(TopicSettings { stored, ..kept }), retry()), retry())]
+        }
         DropReason::Shed | DropReason::Undecided | DropReason::StorageFull | DropReason::Invalid => Vec::new(),
     }
 }

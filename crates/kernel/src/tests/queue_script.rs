@@ -87,6 +87,7 @@ fn stats(stats: &QueueStats) -> String {
 impl Script {
     fn route(&self, line: &Line<'_>, topic: &str) -> Route {
         Route {
+            may_be_retry: false,
             topic: topic.into(),
             keys: line.words[1].split(',').map(|key| Bytes::copy_from_slice(key.as_bytes())).collect(),
             attributes: route_script::attributes(line),

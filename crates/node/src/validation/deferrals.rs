@@ -23,7 +23,7 @@ use std::time::Duration;
 /// The longest wait for one answer of the registry.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
 /// Records without a publisher ask again at once, so a failed deferral ends no sooner than this.
-const FAILURE_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Starts the deferrals of all shards, for as long as the node runs.
 pub async fn run(node: Arc<Node>) {
@@ -102,12 +102,13 @@ async fn validate(node: &Arc<Node>, Deferral { user, requests, .. }: Deferral) -
 }
 
 /// `None` if the registry does not answer.
-async fn ask<R: Request>(
+pub(super) async fn ask<R: Request>(
     node: &Arc<Node>,
     namespace: NamespaceId,
     request: R,
 ) -> Option<Result<R::Answer, RegistryError>> {
     // Unchecked: the topic's settings name the subject, and the shard has checked the publisher's right to write.
+    // A trigger's owner may read the topic, and so the schemas that its records name.
     let mut client = ShardClient::join_in(node, Principal::System, namespace, LOOKUP_TIME_MAX);
     let home_shard = node.catalog.load().home_shard(namespace);
     Some(R::answer(client.ask(home_shard, request.command()).await.ok()?))

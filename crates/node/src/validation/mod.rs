@@ -5,9 +5,11 @@
 
 mod cache;
 mod computation;
+mod decoding;
 pub mod deferrals;
 mod records;
 mod turns;
 
 pub use cache::SchemaCache;
+pub(crate) use decoding::decoder;
 pub(crate) use turns::DeferralTurns;

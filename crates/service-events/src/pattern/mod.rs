@@ -53,6 +53,8 @@ pub enum Undecided {
     TooCostly,
     /// The data has a content encoding that the broker cannot undo.
     Encoded,
+    /// The data names a schema by which the broker cannot read it.
+    Schema,
 }
 
 /// The object in which a node's members are looked up.
@@ -91,7 +93,8 @@ impl Undecided {
             Undecided::BadValue => Some(Undecided::TooComplex),
             Undecided::TooComplex => Some(Undecided::TooCostly),
             Undecided::TooCostly => Some(Undecided::Encoded),
-            Undecided::Encoded => None,
+            Undecided::Encoded => Some(Undecided::Schema),
+            Undecided::Schema => None,
         };
         std::iter::successors(Some(Undecided::BadValue), next).any(|why| why.to_string().as_bytes() == text)
     }
@@ -163,7 +166,9 @@ fn any<T>(
     for item in items {
         match test(item) {
             Ok(false) => {}
-            unreadable @ Err(Undecided::BadValue | Undecided::TooComplex | Undecided::Encoded) => outcome = unreadable,
+            unreadable @ Err(Undecided::BadValue | Undecided::TooComplex | Undecided::Encoded | Undecided::Schema) => {
+                outcome = unreadable
+            }
             last @ (Ok(true) | Err(Undecided::TooCostly)) => return last,
         }
     }
@@ -193,6 +198,9 @@ impl fmt::Display for Undecided {
                 write!(f, "the event's data has more than {VALUES_MAX} values, or more than {NESTING_MAX} levels")
             }
             Undecided::TooCostly => write!(f, "the pattern needs more than {STEPS_MAX} steps for this event"),
+            Undecided::Schema => {
+                f.write_str("the event's data names a schema that is unknown, or that it does not fit")
+            }
             Undecided::Encoded => write!(
                 f,
                 "the event's data has a content encoding, and is no valid gzip, zstd or lz4 of at most \

@@ -44,8 +44,13 @@ const NO_MATCH: &str = "the event does not match the pattern";
 /// Overrides a record's key as its routing key.
 const SUBJECT: &[u8] = b"subject";
 /// These headers describe data that a transform replaces.
-const OF_DATA: [&[u8]; 4] =
-    [CONTENT_TYPE.as_bytes(), CONTENT_ENCODING.as_bytes(), b"ce_datacontenttype", b"ce_dataschema"];
+const OF_DATA: [&[u8]; 5] = [
+    CONTENT_TYPE.as_bytes(),
+    CONTENT_ENCODING.as_bytes(),
+    b"ce_datacontenttype",
+    b"ce_dataschema",
+    b"__value_schema_id",
+];
 /// The memory of a copy beside its content, and a bound on its own headers and framing.
 const COPY_BYTES: usize = 256;
 /// A transform can read much JSON for a tiny output, so the bytes that it reads count towards the round's size too,
@@ -150,6 +155,12 @@ impl Rule {
             start_cursors,
             memory,
         })
+    }
+
+    /// True if a copy depends on the event's data, and not only on its bytes.
+    pub fn reads_data(&self) -> bool {
+        self.targets.iter().any(|(_, transform)| transform.as_ref().is_some_and(Transform::has_paths))
+            || self.groupings.iter().any(|grouping| matches!(grouping, Grouping::Path(_)))
     }
 
     /// The target of a redriven letter: the same destination, or else the target that has taken its place.

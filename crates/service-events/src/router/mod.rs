@@ -81,6 +81,7 @@ pub fn open(opening: &Opening) -> Box<dyn Service> {
             scheduler: Scheduler::default(),
             scan_memory: ScanMemory::default(),
             debts: Shared::default(),
+            decode: opening.decode.clone(),
         }),
         updates,
         triggers: BTreeMap::new(),

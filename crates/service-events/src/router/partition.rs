@@ -21,6 +21,7 @@ use crate::debts::Debts;
 use crate::pattern::Index;
 use crate::requests::Position;
 use crate::round::{Outcome, TriggerRound};
+use contract::service::DecodeValue;
 use contract::tasks::{Fetched, PartitionFollower, Shared, Task, unless};
 use kernel::api::error::ReadError;
 use model::{Now, Offset, ShardId, TopicId};
@@ -35,8 +36,8 @@ const READ_BYTES_MAX: u32 = 1024 * 1024;
 const TRAIL_US: u64 = 1_000_000;
 const READ_RETRY_US: u64 = 200_000;
 const DAMAGE_RETRY_US: u64 = 5_000_000;
-/// The wait for other partitions to free their decompressed batches.
-const MEMORY_WAIT_US: u64 = 5_000;
+/// The wait for other partitions to free their decompressed batches, or for a schema.
+pub(super) const SCAN_WAIT_US: u64 = 5_000;
 
 /// Everything that the tasks of one router share.
 pub(super) struct Resources {
@@ -45,6 +46,7 @@ pub(super) struct Resources {
     pub scheduler: Scheduler,
     pub scan_memory: ScanMemory,
     pub debts: Shared<Debts>,
+    pub decode: DecodeValue,
 }
 
 pub(super) struct Partition {
@@ -212,9 +214,9 @@ impl Partition {
                 Sliced::Finished => return,
                 Sliced::WorkSpent => {}
                 Sliced::RoundFull => _ = self.commit_round().await,
-                Sliced::NoMemory => {
+                Sliced::NoMemory | Sliced::NoSchema => {
                     if !self.commit_round().await {
-                        self.task.sleep_until(now.mono_us + MEMORY_WAIT_US).await;
+                        self.task.sleep_until(now.mono_us + SCAN_WAIT_US).await;
                     }
                 }
             }
@@ -230,6 +232,7 @@ impl Partition {
             partition: self.index,
             index: index.get_or_insert_with(|| Index::new(rules.values().map(|rule| rule.pattern.clone()))),
             lanes: &mut self.lanes,
+            decode: &|record| (self.router.decode)(self.task.ctx.namespace, record),
             available_bytes: &mut self.capacity_bytes,
         })
     }

@@ -14,7 +14,7 @@
 
 use super::copies::{EventCopy, Failure, Original, Rule, Source};
 use super::packing::RoundContext;
-use super::partition::{ROUND_BYTES, Resources};
+use super::partition::{ROUND_BYTES, Resources, SCAN_WAIT_US};
 use super::pending::Pending;
 use super::scheduler::NEW_WORK;
 use crate::definitions::Kind;
@@ -101,6 +101,9 @@ impl Redrive {
             if self.pending.copies.is_empty() {
                 self.make_copies(now);
             }
+            // Only a missing schema keeps the first letter from becoming a copy.
+            let awaits_schema = self.pending.copies.is_empty() && !self.inbox.lock().arrived.is_empty();
+            let schema_us = awaits_schema.then_some(now.mono_us + SCAN_WAIT_US);
             let attach_us = self.inbox.lock().attach_due_us;
             let commit_us = Some(self.pending.due_us).filter(|us| *us < u64::MAX && !self.pending.copies.is_empty());
             let is_due = |due_us| due_us <= now.mono_us;
@@ -109,7 +112,7 @@ impl Redrive {
             } else if commit_us.is_some_and(is_due) {
                 self.commit_round().await;
             } else {
-                self.task.wait_for_wake(NEW_WORK, attach_us.into_iter().chain(commit_us).min()).await;
+                self.task.wait_for_wake(NEW_WORK, attach_us.into_iter().chain(commit_us).chain(schema_us).min()).await;
             }
         }
         // No round is in flight here. A letter that was requeued during its round could reach its target twice.
@@ -162,8 +165,8 @@ impl Redrive {
         let mut bytes = 0;
         while bytes < ROUND_BYTES
             && let Some(delivery) = inbox.arrived.front()
+            && let Some(copy) = self.copy_of(now, delivery)
         {
-            let copy = self.copy_of(now, delivery);
             bytes += copy.cost_bytes();
             // The letters may use up the owner's memory, and only a copy frees a letter. So the first copy must pass.
             if self.pending.copies.is_empty() {
@@ -177,7 +180,8 @@ impl Redrive {
         }
     }
 
-    fn copy_of(&self, now: Now, delivery: &Delivery) -> EventCopy {
+    /// `None` while the letter's schema has not arrived.
+    fn copy_of(&self, now: Now, delivery: &Delivery) -> Option<EventCopy> {
         let rule = &self.pending.rule;
         let timestamp_ms = delivery.timestamp_ms;
         let nothing = &[][..];
@@ -193,13 +197,16 @@ impl Redrive {
         let record = Record::of(&delivery.record, timestamp_ms).unwrap_or(empty);
         let topic = &Kind::Trigger.queue(&rule.name);
         let offset = delivery.lease.handle.key;
-        let event = Event::read(&record, event::Position { topic, partition: 0, offset, timestamp_ms });
+        let decode = |record: &Record<'_>| (self.router.decode)(rule.namespace, record);
+        let event =
+            Event::read(&record, event::Position { topic, partition: 0, offset, timestamp_ms }).with_schemas(&decode);
         let target = rule.target_of(&record, delivery.origin);
         let failure = match target {
             Some(_) => rule.mismatch_of(&record, &event),
             None => Some(Failure::rejected("the message names no target of the trigger")),
         };
         let original = Original::new(event, record, delivery.origin, now.wall_ms).redriven();
-        original.copy(rule, Source::Letter(delivery.lease), target, failure)
+        let copy = original.copy(rule, Source::Letter(delivery.lease), target, failure);
+        (!original.event.awaits_schema()).then_some(copy)
     }
 }

@@ -14,6 +14,7 @@ use crate::pattern::Index;
 use crate::requests::Position;
 use bytes::Bytes;
 use contract::memory::{Charge, ClientMemory};
+use contract::service::SchemaDecoding;
 use kernel::api::origin::Origin;
 use kernel::api::reply::ReadReply;
 use model::Now;
@@ -67,6 +68,8 @@ pub(super) enum Sliced {
     RoundFull,
     /// The next batch is compressed, and must wait for memory: see [`INFLATED_BYTES_MAX`].
     NoMemory,
+    /// The next record must wait for its schema.
+    NoSchema,
     /// No lane needs a further record of this read.
     Finished,
 }
@@ -79,6 +82,7 @@ pub(super) struct Slice<'a> {
     /// Has the patterns of `lanes`, in their order.
     pub index: &'a Index,
     pub lanes: &'a mut [TriggerLane],
+    pub decode: &'a dyn Fn(&Record<'_>) -> SchemaDecoding,
     /// The bytes of further copies that fit into the next round.
     pub available_bytes: &'a mut usize,
 }
@@ -241,7 +245,7 @@ impl Scan {
 
 impl Slice<'_> {
     /// Gives the record to each lane whose pattern matches. A pattern that cannot be evaluated yields dead letters.
-    /// `Some` means that the round is full, and that the next slice must start with the same record.
+    /// `Some` means that the round is full or a schema is missing. The next slice must start with the same record.
     fn take_record(
         &mut self,
         offset: u64,
@@ -253,9 +257,17 @@ impl Slice<'_> {
         let topic = self.topic;
         let partition = self.partition;
         let timestamp_ms = record.timestamp_ms;
-        let event = Event::read(&record, event::Position { topic, partition, offset, timestamp_ms });
+        let event =
+            Event::read(&record, event::Position { topic, partition, offset, timestamp_ms }).with_schemas(self.decode);
         let Matched { lanes: matched, copies } = matched;
         let matching = self.index.matching(&event, matched);
+        if matched.iter().any(|lane| self.lanes[*lane].pending.rule.reads_data()) {
+            // The transform reports an error itself.
+            _ = event.data_by_schema();
+        }
+        if event.awaits_schema() {
+            return Some(Sliced::NoSchema);
+        }
         *work += RECORD_WORK + record.fields.len() + event.inflated_bytes() + matching.steps as usize;
         let mut original = Original::new(event, record, origin, self.now.wall_ms);
         if original.is_spent_letter() {

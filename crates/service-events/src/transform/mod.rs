@@ -75,8 +75,8 @@ pub enum TransformError {
     NotJson(String),
     OutputTooLong,
     TooCostly,
-    /// A path leads into data whose content encoding the broker cannot undo.
-    Encoded,
+    /// A path leads into data whose content encoding or schema the broker cannot undo.
+    Unreadable(Undecided),
 }
 
 impl Transform {
@@ -154,6 +154,11 @@ impl Transform {
         Ok(Transform { paths: parsed, parts, content_type })
     }
 
+    /// True if the output depends on the event in structured mode.
+    pub(crate) fn has_paths(&self) -> bool {
+        !self.paths.is_empty()
+    }
+
     /// Makes the data for a target. Paths start at the event in structured mode.
     ///
     /// # Errors
@@ -175,14 +180,16 @@ impl Transform {
         for part in &self.parts {
             match part {
                 TemplatePart::Literal(text) => body.extend_from_slice(text.as_bytes()),
-                TemplatePart::Value(at, _) if self.paths[*at].starts_at_data() && event.decoded_data().is_err() => {
-                    // The attempt to inflate may have been long, and counts as work.
-                    *bytes_left = bytes_left.saturating_sub(event.inflated_bytes());
-                    return Err(TransformError::Encoded);
-                }
                 TemplatePart::Value(at, place) => {
-                    // The paths of an EventBridge rule start at the envelope.
                     let path = &self.paths[*at];
+                    if path.starts_at_data()
+                        && let Err(why) = event.decoded_data().and(event.data_by_schema())
+                    {
+                        // The attempt to decode may have been long, and counts as work.
+                        *bytes_left = bytes_left.saturating_sub(event.inflated_bytes());
+                        return Err(TransformError::Unreadable(why));
+                    }
+                    // The paths of an EventBridge rule start at the envelope.
                     match envelope.map(|json| path.find(json, bytes_left)).transpose()?.flatten() {
                         Some(found) => place.write(Some(found), &mut body),
                         None => place.write(path.find(event.json(), bytes_left)?, &mut body),
@@ -270,7 +277,7 @@ impl fmt::Display for TransformError {
             TransformError::NotJson(why) => write!(f, "the transform yields no JSON: {why}"),
             TransformError::OutputTooLong => write!(f, "the transform's output exceeds {OUTPUT_BYTES_MAX} bytes"),
             TransformError::TooCostly => write!(f, "the transform's paths read more than {READ_BYTES_MAX} bytes"),
-            TransformError::Encoded => Undecided::Encoded.fmt(f),
+            TransformError::Unreadable(why) => why.fmt(f),
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::admin::error::optional;
 use crate::admin::{Admin, AdminError, ErrorKind, Fields, Result, Scope, topics};
 use contract::sns::{HTTP_HEADERS, SecretText, SnsFailure, SnsReply, SnsVerb, Subscription};
 use kernel::api::command::TopicSettings;
+use kernel::api::deduplication::WINDOW;
 use kernel::api::origin::Origin;
 use kernel::auth::Action;
 use model::format::Format;
@@ -28,6 +29,8 @@ use std::sync::Arc;
 
 /// A message of 1 MiB must fit with its attributes, which a record holds twice: as headers, and with their types.
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// AWS remembers the deduplication ids of a FIFO topic for five minutes.
+const FIFO_WINDOW_MS: u32 = 300_000;
 /// AWS gives an HTTP endpoint about a minute by default. A webhook's delays add up to 63 s before its seventh attempt.
 const ATTEMPTS_BEFORE_REDRIVE: u32 = 7;
 /// Every event has this attribute. The pattern of a pending subscription demands its absence, and so matches nothing.
@@ -69,8 +72,8 @@ impl Admin {
         let scope = self.enter_changing_events(namespace)?;
         let mut found = Vec::new();
         match verb {
-            SnsVerb::CreateTopic { name, partition_count, stored } => {
-                create_topic(&scope, &name, partition_count, stored).await?;
+            SnsVerb::CreateTopic { name, is_fifo, stored } => {
+                create_topic(&scope, &name, is_fifo, stored).await?;
             }
             SnsVerb::Save { subscription, url } => self.subscribe(&scope, *subscription, url).await?,
             SnsVerb::Describe { name } => found.push(describe(&scope, &name).await?),
@@ -161,14 +164,16 @@ impl Admin {
     }
 }
 
-async fn create_topic(scope: &Scope, name: &str, count: Option<u32>, own: BTreeMap<String, String>) -> Result<()> {
+async fn create_topic(scope: &Scope, name: &str, is_fifo: bool, own: BTreeMap<String, String>) -> Result<()> {
     let dialect = scope.host.log_dialect();
     dialect.check_topic_name(scope, name)?;
-    let count = count.unwrap_or_else(|| dialect.default_partition_count());
+    // One partition gives a FIFO topic one sequence of numbers.
+    let count = if is_fifo { 1 } else { dialect.default_partition_count() };
     let blank = TopicSettings::default();
     // Compaction would delete the earlier messages of a group, and refuse messages without one.
     let changes = [("max.message.bytes", BATCH_BYTES_MAX.to_string()), ("cleanup.policy", "delete".to_owned())];
-    let changes: SettingChanges = changes.into_iter().map(|(name, value)| (name.to_owned(), Some(value))).collect();
+    let changes = changes.into_iter().chain(is_fifo.then(|| (WINDOW, FIFO_WINDOW_MS.to_string())));
+    let changes: SettingChanges = changes.map(|(name, value)| (name.to_owned(), Some(value))).collect();
     let settings = topics::settings_after(scope, Some(&blank), changes, count).await?;
     let own = own.into_iter().map(|(name, value)| (name.into(), value.into()));
     let stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().chain(own).collect();

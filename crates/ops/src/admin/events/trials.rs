@@ -7,8 +7,11 @@
 use super::shapes::{TargetOutput, TestedEvent};
 use crate::admin::inspect::visit_newest;
 use crate::admin::messages::{Encoding, Payload};
+use crate::admin::schemas::Decoder;
 use crate::admin::{Admin, AdminError, Result, Scope};
+use contract::service::SchemaDecoding;
 use model::batch::Record;
+use schemas::SchemaId;
 use service_events::definitions::{TARGETS_MAX, TransformText, Trigger};
 use service_events::event::{Event, Position};
 use service_events::group::Grouping;
@@ -27,6 +30,13 @@ pub(super) struct Trial<'a> {
     /// One for each target.
     transforms: Vec<Option<Transform>>,
     groupings: Vec<Grouping>,
+}
+
+struct Judged {
+    timestamp_ms: i64,
+    /// The record was judged without this schema.
+    missing_schema: Option<SchemaId>,
+    tested: TestedEvent,
 }
 
 impl<'a> Trial<'a> {
@@ -50,7 +60,7 @@ impl<'a> Trial<'a> {
         let none = &[][..];
         let record =
             Record { offset_delta: 0, timestamp_ms, key: None, value, headers: none, header_count: 0, fields: none };
-        TestedEvent { partition: None, offset: None, ..self.judge(0, 0, &record) }
+        TestedEvent { partition: None, offset: None, ..self.judge(0, 0, &record, SchemaDecoding::Unnamed) }
     }
 
     /// The newest record comes first.
@@ -58,24 +68,40 @@ impl<'a> Trial<'a> {
         if !(1..=NEWEST_MAX).contains(&count) {
             return Err(AdminError::invalid(format!("count must be between 1 and {NEWEST_MAX}")));
         }
-        let mut newest: Vec<(i64, TestedEvent)> = Vec::new();
+        let mut decoder = Decoder::new(scope);
+        let mut newest = self.judge_newest(scope, count, &decoder).await?;
+        if newest.iter().any(|judged| judged.missing_schema.is_some()) {
+            for id in newest.iter().filter_map(|judged| judged.missing_schema) {
+                decoder.schema(id).await;
+            }
+            newest = self.judge_newest(scope, count, &decoder).await?;
+        }
+        if !newest.is_empty() {
+            admin.audit_view(&scope.name, format_args!("topic {}", self.trigger.topic));
+        }
+        Ok(newest.into_iter().map(|judged| judged.tested).collect())
+    }
+
+    async fn judge_newest(&self, scope: &Scope, count: u32, decoder: &Decoder) -> Result<Vec<Judged>> {
+        let mut newest: Vec<Judged> = Vec::new();
         let keep = |partition, offset, record: &Record<'_>| {
-            let place = newest.partition_point(|(at_ms, _)| *at_ms > record.timestamp_ms);
+            let place = newest.partition_point(|judged| judged.timestamp_ms > record.timestamp_ms);
             if place < count as usize {
-                newest.insert(place, (record.timestamp_ms, self.judge(partition, offset, record)));
+                let body = decoder.known_body(record);
+                let missing_schema = body.as_ref().err().copied();
+                let tested = self.judge(partition, offset, record, body.unwrap_or(SchemaDecoding::Pending));
+                newest.insert(place, Judged { timestamp_ms: record.timestamp_ms, missing_schema, tested });
                 newest.truncate(count as usize);
             }
         };
         visit_newest(scope, &self.trigger.topic, count.into(), keep).await?;
-        if !newest.is_empty() {
-            admin.audit_view(&scope.name, format_args!("topic {}", self.trigger.topic));
-        }
-        Ok(newest.into_iter().map(|(_, tested)| tested).collect())
+        Ok(newest)
     }
 
-    fn judge(&self, partition: u32, offset: u64, record: &Record<'_>) -> TestedEvent {
+    fn judge(&self, partition: u32, offset: u64, record: &Record<'_>, body: SchemaDecoding) -> TestedEvent {
         let at = Position { topic: &self.trigger.topic, partition, offset, timestamp_ms: record.timestamp_ms };
-        let event = Event::read(record, at);
+        let decode = |_: &Record<'_>| body.clone();
+        let event = Event::read(record, at).with_schemas(&decode);
         let shown = |bytes: &[u8]| Payload::new(bytes, Encoding::Text, SHOWN_BYTES_MAX);
         let verdict = self.pattern.matches(&event);
         let mut outputs = Vec::new();

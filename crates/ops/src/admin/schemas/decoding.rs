@@ -7,6 +7,7 @@
 use super::SchemaRegistry;
 use crate::admin::Scope;
 use crate::admin::messages::Payload;
+use contract::service::SchemaDecoding;
 use model::batch::Record;
 use schemars::JsonSchema;
 use schemas::{KEY_HEADER, SchemaId, VALUE_HEADER};
@@ -72,6 +73,18 @@ pub fn named_schema<'a>(
     Some((id?, payload))
 }
 
+/// A payload for patterns and transforms. `None` stands for a schema that does not exist.
+pub fn decode_with(schema: Option<&schemas::Schema>, payload: schemas::Payload<'_>) -> SchemaDecoding {
+    schema.and_then(|schema| json_of(schema, payload).ok()).map_or(SchemaDecoding::Unfit, SchemaDecoding::Json)
+}
+
+pub fn key_of(id: SchemaId) -> SchemaKey {
+    match id {
+        SchemaId::Number(number) => SchemaKey::Id(number),
+        SchemaId::Guid(guid) => SchemaKey::Guid(guid),
+    }
+}
+
 impl Decoder {
     pub(in crate::admin) fn new(scope: &Scope) -> Decoder {
         let registry = SchemaRegistry { scope: scope.clone() };
@@ -81,6 +94,14 @@ impl Decoder {
     /// True if the record's body seems to name a schema.
     pub(in crate::admin) fn names_schema(record: &Record<'_>) -> bool {
         record.value.is_some_and(|value| named_schema(record, value, VALUE_HEADER).is_some())
+    }
+
+    /// The body for the test of a trigger. The error is the schema that [`Decoder::schema`] must fetch first.
+    pub(in crate::admin) fn known_body(&self, record: &Record<'_>) -> Result<SchemaDecoding, SchemaId> {
+        let Some((id, payload)) = record.value.and_then(|value| named_schema(record, value, VALUE_HEADER)) else {
+            return Ok(SchemaDecoding::Unnamed);
+        };
+        Ok(decode_with(self.known.get(&id).ok_or(id)?.as_ref().map(|(_, schema)| &**schema), payload))
     }
 
     /// The whole body as JSON, for a search.
@@ -120,13 +141,9 @@ impl Decoder {
         decoded
     }
 
-    async fn schema(&mut self, id: SchemaId) -> Option<(u32, Arc<schemas::Schema>)> {
+    pub(in crate::admin) async fn schema(&mut self, id: SchemaId) -> Option<(u32, Arc<schemas::Schema>)> {
         if !self.known.contains_key(&id) && self.known.len() < SCHEMAS_MAX && self.schemas_bytes < SCHEMAS_BYTES_MAX {
-            let key = match id {
-                SchemaId::Number(number) => SchemaKey::Id(number),
-                SchemaId::Guid(guid) => SchemaKey::Guid(guid),
-            };
-            let found = self.registry.compiled(key).await;
+            let found = self.registry.compiled(key_of(id)).await;
             let found = found.ok().map(|(stored, compiled)| (stored.id, compiled));
             self.schemas_bytes += found.as_ref().map_or(0, |(_, compiled)| compiled.memory_bytes());
             self.known.insert(id, found);

@@ -61,6 +61,19 @@ fn a_signed_request_survives_a_kill_and_a_stranger_learns_no_name() {
 }
 
 #[test]
+fn a_topic_with_a_window_stores_a_repeated_delivery_once() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &SETTINGS);
+    administer(&node, r#"PUT /v1/topics/pushes {"settings":{"deduplication.window.ms":"3600000"}}"#);
+    for name in ["a", "b"] {
+        let new = json!({ "provider": "github", "topic": "pushes", "secret": SECRET });
+        administer(&node, &format!("PUT /v1/inbound-webhooks/{name} {new}"));
+    }
+    let offset = |path| deliver(&node, path, BODY).body.parse::<Value>().unwrap()["offset"].take();
+    assert_eq!(["/webhooks/a", "/webhooks/b", "/webhooks/a"].map(offset), [0, 1, 0]);
+}
+
+#[test]
 fn only_the_least_privileged_owner_knows_the_secret_and_lends_one_publish_while_it_has_the_right() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &SETTINGS);

@@ -50,6 +50,39 @@ fn take_all(node: &Node, queue: &str) -> Vec<String> {
 }
 
 #[test]
+fn patterns_transforms_and_trials_read_data_with_a_schema_and_an_unknown_schema_makes_a_dead_letter() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &SHARDS);
+    add_bus(&node);
+    let register = |subject: &str, field: &str| {
+        let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": field, "type": "int" }] });
+        let body = json!({ "schema": schema.to_string() });
+        administer(&node, &format!("POST /registry/subjects/{subject}/versions {body}"));
+    };
+    register("bus-value", "n");
+    let targets = json!([{ "topic": "copy" }, { "queue": "out", "transform": { "path": "$.data" } }]);
+    let trigger = json!({ "topic": "bus", "pattern": { "data": { "n": [1, 3] } }, "targets": targets });
+    administer(&node, &format!("PUT /v1/triggers/t {trigger}"));
+    // Avro writes twice the number. The last record names the second schema.
+    Client::connect(node.kafka).produce("bus", &[b"\0\0\0\0\x01\x04", b"\0\0\0\0\x01\x02", b"\0\0\0\0\x02\x06"]);
+    until(|| administer(&node, "GET /v1/triggers/t")["dead_letters"] == 2);
+    assert_eq!(take_all(&node, "out"), [r#"{"n":1}"#]);
+    until(|| Client::connect(node.kafka).fetch_all("copy", 0) == ["\0\0\0\0\x01\x02"]);
+    let tested = administer(&node, "POST /v1/triggers/t/test {}")["events"].take();
+    assert_eq!([&tested[1]["matched"], &tested[2]["matched"]], [true, false]);
+    assert!(tested[0]["error"].as_str().unwrap().contains("names a schema"), "{tested}");
+
+    register("other-value", "n2");
+    let changed = json!({ "pattern": { "data": { "n2": [3] } } });
+    administer(&node, &format!("PUT /v1/triggers/t {changed}"));
+    // The router remembers for a second that the schema was missing.
+    until(|| {
+        cli(&node, "trigger redrive t --yes");
+        take_all(&node, "out") == [r#"{"n2":3}"#]
+    });
+}
+
+#[test]
 fn kills_neither_lose_nor_repeat_a_copy() {
     let dir = TestDir::new();
     let mut node = Node::start_with(&dir.data(), &SHARDS);

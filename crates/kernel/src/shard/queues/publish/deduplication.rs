@@ -16,6 +16,7 @@
 //! Bounds: the publisher pays for the memory of its ids, and a command with more than `LOOKUPS_MAX` ids is refused.
 
 use super::admission::{Admission, RoutedBy, WhenFull};
+use super::checked_ids::{CheckedId, PlannedIds, ScopedId};
 use super::intake::{Plan, QueueBatch, singles};
 use crate::api::account::Account;
 use crate::api::check::{Rejection, Violation};
@@ -25,7 +26,6 @@ use crate::api::queue::{QueueError, Route, Routed, VOLATILE_FROM};
 use crate::api::reply::Reply;
 use crate::auth::Sender;
 use crate::format::v1::entry::{Entry, entry_bytes};
-use crate::limits::capacity::Capacity;
 use crate::routing::Destination;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::routes::Publisher;
@@ -33,7 +33,6 @@ use crate::tables::account_usage::AccountUsage;
 use crate::tables::deduplication::{Answer, DEDUPLICATION, Deduplicator, Fingerprint, Key};
 use crate::telemetry::drops::DropReason;
 use crate::telemetry::trace::{Event, Object, Step};
-use bytes::Bytes;
 use model::batch::{self, Records};
 use model::crc::crc32c;
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -44,50 +43,9 @@ use std::collections::BTreeMap;
 /// The records of one command times their deduplicating destinations. A head's batch of 256 records can thus reach
 /// 4,096 such queues.
 const LOOKUPS_MAX: usize = 1 << 20;
-/// A lookup searches one key-value pair, so the ids of a wide publish are split into pairs of this many.
-const IDS_A_PAIR_MAX: usize = 64;
 /// An upper bound on a pair's key and expiry, and on the key and the namespace of its account's pair.
 const PAIR_FIELDS_BYTES: usize = 64;
 const OTHER_BODY: &str = "the message's id was used for another body within the deduplication window";
-
-/// The ids of the records that one command has planned so far. The command stores nothing before it has planned all.
-#[derive(Default)]
-pub(super) struct PlannedIds {
-    checksums: BTreeMap<Fingerprint, u32>,
-    lookup_count: usize,
-    /// The memory that these ids leave to the publisher.
-    capacity: Option<Capacity>,
-}
-
-/// The result of looking up one record's id.
-#[derive(Debug)]
-pub(super) struct CheckedId {
-    id: Bytes,
-    /// Of the record's body, or 0 if the id's scope ignores the body.
-    checksum: u32,
-    account: Account,
-    /// The destinations that do not know the id, sorted by their windows.
-    new: Vec<ScopedId>,
-    known: Vec<ScopedId>,
-    /// The number of destinations that the record misses. They count as reached, as in the first answer.
-    missed_count: u32,
-}
-
-/// An id in one destination.
-#[derive(Clone, Copy, Debug)]
-struct ScopedId {
-    /// A queue, or the routing id of a topic.
-    destination: PartitionId,
-    window_ms: u32,
-    fingerprint: Fingerprint,
-}
-
-impl CheckedId {
-    /// The new ids, grouped by their key-value pairs.
-    fn pairs(&self) -> impl Iterator<Item = &[ScopedId]> {
-        self.new.chunk_by(|one, other| one.window_ms == other.window_ms).flat_map(|ids| ids.chunks(IDS_A_PAIR_MAX))
-    }
-}
 
 /// ```text
 /// answer: the body's CRC-32C u32 | partition u32 | offset u64, or the largest number if unknown      big-endian

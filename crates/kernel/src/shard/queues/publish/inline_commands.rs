@@ -8,7 +8,7 @@
 
 use super::admission::RoutedBy;
 use super::all_or_none::Planned;
-use super::deduplication::PlannedIds;
+use super::checked_ids::PlannedIds;
 use super::intake::{OUTCOME_BYTES, Plan};
 use crate::api::command::{Command, Ctx};
 use crate::api::coordinator::DECISION_BYTES_MAX;

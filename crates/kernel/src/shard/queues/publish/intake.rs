@@ -8,8 +8,8 @@
 //! is full. A publish to volatile queues alone waits only behind its own sender, and a full disk does not refuse it.
 
 use super::admission::{Admission, RoutedBy, WhenFull};
+use super::checked_ids::{CheckedId, PlannedIds};
 use super::copies::{CONVERTED_BYTES_MAX, ChosenPartition, Conversions, Passing, QueueCopy};
-use super::deduplication::{CheckedId, PlannedIds};
 use super::delays::DelayTarget;
 use super::shedding::Intake;
 use crate::api::command::{Ctx, Origin};

@@ -3,6 +3,7 @@
 
 pub(super) mod admission;
 pub(super) mod all_or_none;
+mod checked_ids;
 pub(super) mod checks;
 pub(super) mod conversions;
 pub(super) mod copies;
