@@ -310,6 +310,23 @@ def console_places(place):
     equal(read.lines(), list("456789"), "what the group reads next")
 
 
+@tool("kafka-console-consumer: the commits in `__consumer_offsets`, with their formatter", needs_administrator=True)
+def console_commits(place):
+    def commit(offset):
+        until(lambda: place.wire.commit(place.name, {(place.name, 0): offset}) == {(place.name, 0): 0}, RUN_S_MAX, "the commit")
+
+    made(place)
+    commit(17)
+    formatter = ("--formatter", PACKAGE + "consumer.OffsetsMessageFormatter")
+    run = place.tools.start(CONSOLE_CONSUMER, "--topic", "__consumer_offsets", "--from-beginning", *formatter)
+    place.tools.until_said(run, f'"group":"{place.name}","topic":"{place.name}","partition":0')
+    place.tools.until_said(run, '"offset":17')
+    commit(18)
+    place.tools.until_said(run, '"offset":18')
+    place.tools.interrupt(run)
+    place.tools.end(run)
+
+
 @tool("kafka-topics, kafka-console-producer, -consumer: a list of addresses whose first is dead")
 def address_list(place):
     def well(main, *arguments, input=""):

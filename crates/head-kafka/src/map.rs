@@ -440,7 +440,8 @@ pub fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
         // Latest tiered offset; earliest offset pending upload.
         -5 if version >= 9 => Ok(OffsetQuery::Nothing),
         -6 if version >= 11 => Ok(OffsetQuery::Nothing),
-        timestamp if timestamp >= 0 => Ok(OffsetQuery::Ask(LocateBy::Timestamp(timestamp))),
+        // Version 0 would mean the starts of the segment files before that time.
+        timestamp if timestamp >= 0 && version >= 1 => Ok(OffsetQuery::Ask(LocateBy::Timestamp(timestamp))),
         _ => Err(ErrorCode::UnsupportedVersion),
     }
 }
@@ -460,6 +461,7 @@ pub fn located(index: i32, located: Option<Located>) -> ListOffsetsPartitionResp
     ListOffsetsPartitionResponse {
         partition_index: index,
         error_code: 0,
+        old_style_offsets: Vec::new(),
         timestamp: answer.and_then(|(located, _)| located.timestamp_ms).unwrap_or(-1),
         offset: answer.map_or(-1, |(_, found)| offset(found)),
         leader_epoch: answer.map_or(-1, |(located, _)| located.leader_epoch.0),

@@ -197,7 +197,8 @@ impl Client {
             let left: Vec<(i32, i64)> = at.iter().filter(|(index, _)| !found.contains_key(index)).copied().collect();
             let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
             for (partition_index, timestamp) in left {
-                let partition = ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp };
+                let partition =
+                    ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp, max_num_offsets: 1 };
                 by_leader.entry(topic.leader(partition_index)).or_default().push(partition);
             }
             let mut refused = None;

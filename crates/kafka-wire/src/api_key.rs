@@ -179,9 +179,11 @@ impl ApiKey {
     }
 
     /// The accepted versions. Produce 0 to 2 are announced but rejected, as in Apache Kafka 4.
+    /// ListOffsets 0 is accepted but not announced: Burrow sends that version without asking.
     pub fn taken(self) -> RangeInclusive<i16> {
         match self {
             ApiKey::Produce => 3..=13,
+            ApiKey::ListOffsets => 0..=*self.announced().end(),
             other => other.announced(),
         }
     }

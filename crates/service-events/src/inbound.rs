@@ -69,8 +69,11 @@ struct Claim {
     signatures: Vec<Vec<u8>>,
 }
 
+/// Svix, which sends for Clerk and others, spells the headers of Standard Webhooks with its own prefix.
 fn header<'a>(request: &'a SignedRequest, name: &str) -> Option<&'a str> {
-    request.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    let is_alias =
+        |known: &str| known.strip_prefix("svix-").is_some_and(|it| name.strip_prefix("webhook-") == Some(it));
+    request.headers.iter().find(|(known, _)| known == name || is_alias(known)).map(|(_, value)| value.as_str())
 }
 
 /// False for a request that no provider could have signed, which needs no lookup.
@@ -242,6 +245,11 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_needs_no_padding() {
+        assert_eq!(Provider::Standard.check_secret(&format!("whsec_{}", "A".repeat(43))), Ok(()));
+    }
+
+    #[test]
     fn each_providers_own_signature_passes_and_no_changed_request_does() {
         let other = "whsec_YWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFh".to_owned();
         for (provider, secret, headers, body, id) in VECTORS {
@@ -249,6 +257,7 @@ mod tests {
             let verify = |headers: &str, body: &str, now_s| provider.verify(&request(headers, body), &secrets, now_s);
             let signed = request(headers, body);
             assert_eq!(verify(headers, body, TIME_S + TOLERANCE_S), Ok(()), "{provider:?}");
+            assert_eq!(verify(&headers.replace("webhook-", "svix-"), body, TIME_S), Ok(()));
             assert_eq!(provider.delivery_id(&signed).unwrap(), id);
             assert!(provider.record_headers(&signed, None).iter().all(|(name, _)| !name.contains("signature")));
             assert_eq!(provider.verify(&signed, &secrets[..1], TIME_S), Err(SignatureError::Wrong));

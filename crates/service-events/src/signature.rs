@@ -19,7 +19,10 @@ pub struct Key(pub(crate) Hmac<Sha256>);
 impl Key {
     /// `None` unless the secret is [`SECRET_PREFIX`] and the base64 of 24 to 64 bytes.
     pub fn parse(secret: &str) -> Option<Key> {
-        let key = base64::read(secret.strip_prefix(SECRET_PREFIX)?).filter(|key| (24..=64).contains(&key.len()))?;
+        // Some providers leave the padding out.
+        let text = secret.strip_prefix(SECRET_PREFIX)?;
+        let padded = format!("{text:=<0$}", text.len().min(128).next_multiple_of(4));
+        let key = base64::read(&padded).filter(|key| (24..=64).contains(&key.len()))?;
         Hmac::new_from_slice(&key).ok().map(Key)
     }
 }

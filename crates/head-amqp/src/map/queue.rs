@@ -29,6 +29,8 @@ pub(super) const RETENTION_MS: &str = "x-retention-ms";
 pub(super) const ORDER_BY_KEY: &str = "x-order-by-key";
 pub(super) const OVERLOAD_WAIT_MS: &str = "x-overload-wait-ms";
 pub(super) const DEDUPLICATION_WINDOW_MS: &str = "x-deduplication-window-ms";
+pub(super) const PLUGIN_DEDUPLICATION: &str = "x-message-deduplication";
+pub(super) const NEEDS_WINDOW: &str = "Give the queue x-deduplication-window-ms too, or a policy with that key.";
 pub(super) const RETRY_TYPE: &str = "x-delayed-retry-type";
 pub(super) const RETRY_MIN: &str = "x-delayed-retry-min";
 pub(super) const RETRY_MAX: &str = "x-delayed-retry-max";
@@ -240,6 +242,12 @@ pub fn settings(
         return Err(wrong(DEDUPLICATION_WINDOW_MS, BadArgument::Word("needs_a_durable_queue")));
     }
     let applied = policies.of_queue(declare.queue.as_bytes(), queue_type);
+    // The plugin forgets an id at the acknowledgement, so no window can stand in for it without the operator's word.
+    let wants_plugin = arguments.get(PLUGIN_DEDUPLICATION).is_some_and(|value| value != Value::Bool(false));
+    if wants_plugin && window_ms(arguments).or_else(|| window_ms(&applied.settings())).filter(|_| is_durable).is_none()
+    {
+        return Err(wrong(PLUGIN_DEDUPLICATION, BadArgument::Word(NEEDS_WINDOW)));
+    }
     if queue_type == QueueType::Stream {
         return Ok(DeclaredSettings::Log(log_settings(arguments, &applied)));
     }

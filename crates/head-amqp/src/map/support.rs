@@ -175,6 +175,9 @@ pub static TABLE: &[Entry] = &[
         Harmless("The key does nothing without an upstream, and Polylog refuses upstreams. Use a link.")),
     row(Exchange, "shards-per-node", &[], POLICY, any, SHARDING),
     row(Exchange, "routing-key", &[], POLICY, any, SHARDING),
+    // The plugin for deduplication.
+    row(Queue, queue::PLUGIN_DEDUPLICATION, ALL, ARGUMENT | UNCOMPARED, any, Refused(queue::NEEDS_WINDOW)),
+    exchange_type("x-message-deduplication", Refused("An exchange has no window. Give its queues a window instead.")),
     // `rabbit_exchange`, and the plugins for consistent hashing and delayed messages.
     row(Exchange, "alternate-exchange", &[], BOTH, text, Implemented("Names the exchange for unroutable messages.")),
     row(Exchange, "hash-header", &[], ARGUMENT, any, Implemented("Makes x-consistent-hash use this header.")),

@@ -206,6 +206,7 @@ fn each_refused_entry_gives_its_reason() {
             (_, Some(key)) if !entry.is(ARGUMENT) => crate::usable_key(key).expect_err(key).to_owned(),
             (Subject::ExchangeType, _) => play(QueueType::Quorum, &format!("; exchange {}", entry.name)),
             (Subject::Consumer, _) => play(QueueType::Quorum, &format!("; consume c {}=I:1", entry.name)),
+            (Subject::Queue, _) => play(QueueType::Quorum, &format!("{}=t:true;", entry.name)),
             _ => panic!("nothing refuses {}", entry.name),
         };
         assert!(heard.contains(reason), "{heard}");

@@ -294,7 +294,7 @@ crate::wire::field::messages! {
     /// Reads the topic `__consumer_offsets`.
     ReadCommits {
         from_offset: i64,
-        /// Leaves out the commits before this wall-clock time.
+        /// Leaves out the commits before this wall-clock time, and all tombstones. -1 leaves out nothing.
         since_ms: i64,
         /// With 0, the answer has no batches.
         bytes_max: i32,

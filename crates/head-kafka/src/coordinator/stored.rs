@@ -19,10 +19,12 @@ use bytes::Bytes;
 use kernel::api::coordinator::KvPair;
 use model::planted::{Bug, planted};
 use model::{Offset, TopicId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Memory overhead per offset, besides its metadata.
 pub const OFFSET_BYTES: usize = 128;
+/// Beyond this memory, the coordinator forgets its oldest deletions.
+const DELETIONS_BYTES_MAX: usize = 1024 * 1024;
 
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,22 @@ impl Committed {
     /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         OFFSET_BYTES + self.metadata.as_str().len()
+    }
+}
+
+/// A deleted offset or group, which `__consumer_offsets` shows as a tombstone.
+#[derive(Debug)]
+pub struct Deletion {
+    /// From the same count as [`Committed::sequence`].
+    pub sequence: u64,
+    pub name: GroupName,
+    /// The topic and the partition. `None` for the group itself.
+    pub partition: Option<(Text, i32)>,
+}
+
+impl Deletion {
+    fn bytes(&self) -> usize {
+        OFFSET_BYTES + self.name.group.as_str().len()
     }
 }
 
@@ -149,6 +167,9 @@ pub struct Stored {
     numbers: BTreeMap<GroupName, u64>,
     number_next: u64,
     sequence_next: u64,
+    /// The latest deletions since the start, the oldest first.
+    deletions: VecDeque<Deletion>,
+    deletions_bytes: usize,
     /// The names of topics with committed offsets.
     topic_names: BTreeMap<TopicId, Text>,
     /// Unreadable key-value pairs, preserved verbatim.
@@ -169,6 +190,26 @@ impl Stored {
     /// The [`Committed::sequence`] of the next commit.
     pub fn sequence_next(&self) -> u64 {
         self.sequence_next
+    }
+
+    pub fn deletions(&self) -> impl Iterator<Item = &Deletion> {
+        self.deletions.iter()
+    }
+
+    /// `partition` is `None` for the group itself.
+    fn track_deletion(&mut self, name: GroupName, partition: Option<(TopicId, i32)>) {
+        let named = partition.map(|(topic, index)| self.topic_name(topic).map(|topic| (topic.clone(), index)));
+        // No reader has seen an offset whose topic has no name.
+        if named == Some(None) {
+            return;
+        }
+        let deletion = Deletion { sequence: self.sequence_next, name, partition: named.flatten() };
+        self.sequence_next += 1;
+        self.deletions_bytes += deletion.bytes();
+        self.deletions.push_back(deletion);
+        while let Some(oldest) = self.deletions.pop_front_if(|_| self.deletions_bytes > DELETIONS_BYTES_MAX) {
+            self.deletions_bytes -= oldest.bytes();
+        }
     }
 
     pub fn topic_name(&self, topic: TopicId) -> Option<&Text> {
@@ -254,7 +295,20 @@ impl Stored {
     pub fn apply(&mut self, pair: &KvPair) -> Option<u64> {
         self.foreign.remove(&pair.key);
         match (self.put(pair), &pair.value) {
-            (Ok(asleep), _) => asleep,
+            (Ok(asleep), Some(_)) => asleep,
+            (Ok(asleep), None) => {
+                match Key::decode(&pair.key) {
+                    Ok(Key::Offset { name, topic, partition }) => self.track_deletion(name, Some((topic, partition))),
+                    // A group that only changes its kind loses one of these pairs too, but keeps its offsets.
+                    Ok(Key::Group(name) | Key::Kind(name))
+                        if self.number(&name).and_then(|it| self.get(it)).is_none_or(|it| it.offsets.is_empty()) =>
+                    {
+                        self.track_deletion(name, None);
+                    }
+                    _ => {}
+                }
+                asleep
+            }
             (Err(_), Some(value)) => {
                 self.foreign.insert(Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(value));
                 None
@@ -344,6 +398,8 @@ impl Stored {
                 keys.push(Key::Offset { name: group.name.clone(), topic, partition: *partition }.encode());
             }
             if !partitions.is_empty() {
+                let name = group.name.clone();
+                partitions.iter().for_each(|partition| self.track_deletion(name.clone(), Some((topic, *partition))));
                 self.settle(number);
             }
         }

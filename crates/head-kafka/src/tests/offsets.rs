@@ -48,6 +48,24 @@ fn start_and_end_are_found_in_every_version() {
 }
 
 #[test]
+fn version_0_which_burrow_sends_has_a_list_of_one_offset() {
+    use bytes::{Buf, BufMut};
+    let mut client = client();
+    for (timestamp, expected) in [(-1, &[0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 5][..]), (7, &[0, 35, 0, 0, 0, 0])] {
+        // The header without a client id, the replica, and partition 0 of topic `t`.
+        client
+            .input
+            .put_slice(b"\0\0\0\x29\0\x02\0\0\0\0\0\x01\xff\xff\xff\xff\xff\xff\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0");
+        client.input.put_i64(timestamp);
+        client.input.put_i32(1);
+        client.run();
+        let mut response = client.output.split();
+        response.advance(23);
+        assert_eq!(response, expected);
+    }
+}
+
+#[test]
 fn read_committed_ends_at_the_stable_offset() {
     let mut client = client();
     let committed = request(-1).with_isolation_level(1);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `__consumer_offsets`. The conformance suite runs Burrow and Apache Kafka's formatter against it.
+//! `__consumer_offsets`. The conformance suite runs Apache Kafka's formatter against it.
 
 use super::client::{Client, text};
 use super::fetch::session;
@@ -27,7 +27,7 @@ fn with_view(mut request: FetchRequest, offset: i64, bytes_max: i32) -> FetchReq
     request
 }
 
-/// Each commit as `group topic partition offset`, and the offset of the next fetch.
+/// Each commit as `group topic partition offset`, each tombstone as its key, and the offset of the next fetch.
 fn commits(response: &FetchResponse) -> (Vec<String>, Option<i64>) {
     let string = |bytes: &mut Bytes| {
         let length = bytes.get_i16() as usize;
@@ -39,9 +39,17 @@ fn commits(response: &FetchResponse) -> (Vec<String>, Option<i64>) {
         assert_eq!(partition.error_code, 0);
         let batches = RecordBatchDecoder::decode_all(&mut partition.records.clone().unwrap_or_default()).unwrap();
         for record in batches.into_iter().flat_map(|batch| batch.records) {
-            let [mut key, mut value] = [record.key, record.value].map(Option::unwrap);
-            assert_eq!([key.get_i16(), value.get_i16()], [1, 3]);
-            shown.push(format!("{} {} {} {}", string(&mut key), string(&mut key), key.get_i32(), value.get_i64()));
+            let mut key = record.key.unwrap();
+            let version = key.get_i16();
+            let mut words = vec![string(&mut key)];
+            if version == 1 {
+                words.extend([string(&mut key), key.get_i32().to_string()]);
+            }
+            words.extend(record.value.map(|mut value| {
+                assert_eq!(value.get_i16(), 3);
+                value.get_i64().to_string()
+            }));
+            shown.push(words.join(" "));
             assert!(record.offset < partition.high_watermark && next <= Some(record.offset));
             next = Some(record.offset + 1);
         }
@@ -86,6 +94,16 @@ fn a_session_with_other_topics_gets_new_commits_without_naming_the_partition_aga
     assert_eq!(commits(&client.receive::<FetchRequest>(12).expect("a short wait").1).1, None);
     commit(&mut client, "a", 0, 7);
     assert_eq!(commits(&client.call(12, &session(opened.session_id, 2, &[]))).0, ["a t 0 7"]);
+}
+
+#[test]
+fn a_deleted_group_leaves_tombstones_for_its_offsets_and_for_itself() {
+    let mut client = Client::with_topic("t", 1);
+    commit(&mut client, "a", 0, 7);
+    let end = locate(&mut client, -1);
+    client.call(2, &kafka_protocol::messages::DeleteGroupsRequest::default().with_groups_names(vec![text("a").into()]));
+    assert_eq!(commits(&client.call(12, &with_view(session(0, -1, &[]), end, 1 << 20))).0, ["a t 0", "a"]);
+    assert_eq!(locate(&mut client, -1), end + 2);
 }
 
 #[test]

@@ -360,7 +360,7 @@ impl Running {
         }
         if !std::mem::replace(&mut self.has_read_commits, true) {
             let bytes_max = want.bytes_max.min(self.bytes_max as i32).max(1);
-            let read = ReadCommits { from_offset: want.fetch_offset, since_ms: 0, bytes_max };
+            let read = ReadCommits { from_offset: want.fetch_offset, since_ms: -1, bytes_max };
             cx.send(self.part_for(slot) as u32, map::ask(cx.catalog, cx.who, &Ask::ReadCommits(read)));
             self.read_count += 1;
             self.deadline_us = self.deadline_us.min(cx.now.mono_us_after_ms(offsets_topic::WAIT_MS_MAX));

@@ -64,6 +64,10 @@ pub async fn run(task: VerbTask, request: ListOffsetsRequest) -> Finish {
             _ => return task::unexpected_reply(),
         }
     }
+    if task.version == 0 {
+        let found = topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|result| result.offset >= 0);
+        found.for_each(|result| result.old_style_offsets = vec![result.offset]);
+    }
     let error_code = first_error(topics.iter().flat_map(|topic| &topic.partitions).map(|result| result.error_code));
     task::answer(ListOffsetsResponse { throttle_time_ms: 0, topics }, error_code)
 }

@@ -77,7 +77,7 @@ pub fn records_of(reply: GroupReply) -> Result<CommitRecords, ErrorCode> {
 
 pub async fn locate(task: &Task, wanted: &ListOffsetsPartition) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     check(&task.ctx, wanted.partition_index)?;
-    let read = ReadCommits { from_offset: 0, since_ms: wanted.timestamp, bytes_max: 0 };
+    let read = ReadCommits { from_offset: 0, since_ms: wanted.timestamp.max(-1), bytes_max: 0 };
     let found = records_of(asks::send(task, Ask::ReadCommits(read)).await)?;
     let (offset, timestamp) = match wanted.timestamp {
         0.. => (found.first_offset, found.first_timestamp_ms),

@@ -4,7 +4,7 @@
 use crate::Text;
 
 crate::field::messages! {
-    /// Versions 1 to 11.
+    /// Versions 0 to 11.
     ListOffsetsRequest {
         replica_id: i32,
         isolation_level: i8 [2.. => 0],
@@ -21,6 +21,7 @@ crate::field::messages! {
         partition_index: i32,
         current_leader_epoch: i32 [4.. => -1],
         timestamp: i64,
+        max_num_offsets: i32 [..=0 => 1],
     }
 
     ListOffsetsResponse {
@@ -36,8 +37,9 @@ crate::field::messages! {
     ListOffsetsPartitionResponse {
         partition_index: i32,
         error_code: i16,
-        timestamp: i64,
-        offset: i64,
+        old_style_offsets: Vec<i64> [..=0 => Vec::new()],
+        timestamp: i64 [1.. => -1],
+        offset: i64 [1.. => -1],
         leader_epoch: i32 [4.. => -1],
     }
 }

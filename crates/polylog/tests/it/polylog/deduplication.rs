@@ -224,6 +224,30 @@ fn an_id_belongs_to_its_user_and_its_destination() {
 }
 
 #[test]
+fn a_dead_letter_that_an_application_sends_back_is_stored_once_more() {
+    let dir = TestDir::new();
+    let node = started(&dir);
+    let it = Attempt { node: &node, id: "1", body: "x", number: 0 };
+    let headers = Some(TableWriter::new().string("x-death", "rejected once").table());
+    let letter = Properties { headers, ..with_id("1") };
+    for properties in [&with_id("1"), &letter, &letter] {
+        amqp(it, "", "q", properties).unwrap();
+    }
+    assert_eq!(counts(&node, "queues/q"), (2, 1));
+}
+
+#[test]
+fn the_plugins_argument_needs_a_window() {
+    let dir = TestDir::new();
+    let node = started(&dir);
+    let request = r#"PUT /v1/queues/old {"arguments":{"x-message-deduplication":true}}"#;
+    let (status, text) = crate::node::rights::http::send(&node, "guest:guest", request);
+    assert!(status == 400 && text.contains("x-deduplication-window-ms"), "{status} {text}");
+    administer(&node, r#"PUT /v1/policies/once {"pattern":"^old$","definition":{"deduplication-window-ms":5}}"#);
+    administer(&node, request);
+}
+
+#[test]
 fn one_reused_id_in_a_pipeline_fails_alone_and_a_refused_message_is_no_duplicate_of_itself() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());

@@ -194,7 +194,10 @@ impl QueueOps<'_> {
             Scope::Destination => ("", 0),
         };
         let mut scope = Sha256::new_with_prefix([u8::from(id_scope == Scope::User)]);
-        for field in [user.as_bytes(), id] {
+        // A consumer or a shovel that sends a dead letter back keeps the message's id. That is no retry of the first
+        // publish, and the letter's history tells the two apart.
+        let deaths = record.headers().find(|(name, _)| *name == b"x-death").and_then(|(_, value)| value);
+        for field in [user.as_bytes(), id, deaths.unwrap_or_default()] {
             scope.update((field.len() as u64).to_le_bytes());
             scope.update(field);
         }
