@@ -140,11 +140,15 @@ class Process:
         self.kill()
 
 
+class Connect(KafkaTools):
+    """Connect's own jars."""
+
+
 class Worker(Process):
     """A Connect worker."""
 
     def __init__(self, folder, main, files):
-        super().__init__(KafkaTools.java(main) + files, os.path.join(folder, "worker.log"))
+        super().__init__(Connect.java(main) + files, os.path.join(folder, "worker.log"))
 
 
 def standalone(folder, address, pipes):
@@ -297,8 +301,8 @@ TITLES = {
 
 def cases(shared):
     """The cases, for run.py."""
-    missing = shared.absent.get("apache-kafka")
-    KafkaTools.folder = shared.programs.get("apache-kafka")
+    missing = shared.absent.get("connect")
+    Connect.folder = shared.programs.get("connect")
     for run, title in TITLES.items():
 
         def one(run=run):
@@ -306,5 +310,5 @@ def cases(shared):
                 raise Skip(missing)
             run(shared)
 
-        version = "" if missing else KafkaTools.version
+        version = "" if missing else Connect.version
         yield Case(f"kafka/{NAME}/{run.__name__}", NAME, version, title, one)

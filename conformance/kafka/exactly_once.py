@@ -222,8 +222,8 @@ FLINK = "Flink's exactly-once sink, restored from a checkpoint, with"
 # Name, installed program, case, title.
 CASES = [
     ("streams", "streams", streams, "Kafka Streams, `exactly_once_v2`: a count and a join, restored from a compacted changelog"),
-    ("connect", "apache-kafka", connect, "Connect in distributed mode: an exactly-once source"),
-    ("mirror", "apache-kafka", mirror, "MirrorMaker 2, exactly once, from a topic with aborted transactions"),
+    ("connect", "connect", connect, "Connect in distributed mode: an exactly-once source"),
+    ("mirror", "connect", mirror, "MirrorMaker 2, exactly once, from a topic with aborted transactions"),
     ("flink incrementing", "flink", functools.partial(flink, "INCREMENTING"), f"{FLINK} a new transactional id for each checkpoint"),
     ("flink pooling", "flink", functools.partial(flink, "POOLING"), f"{FLINK} a pool of transactional ids"),
     ("spark", "spark", spark, "Spark reads `read_committed` past aborted transactions, and stops at an open transaction"),
@@ -240,6 +240,6 @@ def cases(shared):
             with Stage(shared, name.replace(" ", "-")) as stage:
                 work(stage)
 
-        versions = "Kafka 4.4.0, Flink 2.2.1, Spark 4.3.0"
+        versions = "Streams 4.4.0, Connect 4.3.1, Flink 2.2.1, Spark 4.3.0"
         # A second try could hide a lost or repeated record.
         yield Case(f"kafka/{NAME}/{name}", NAME, versions, title, run, ALONE, retries=False)

@@ -16,7 +16,7 @@ HEAD = """\
 broker, with default storage and durability. `yes` means passed, `no` failed, and `–` that the client lacks the feature.
 The login cases run with five of the clients.
 
-The value after the slash is the result against Apache Kafka 4.3.1, or `?` if the case did not run there.
+The value after the slash is the result against Apache Kafka 4.4.0, or `?` if the case did not run there.
 `cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
 
 `conformance/kafka/features/` defines each row. Most raw-wire cases of transactions run on one shard and on four.

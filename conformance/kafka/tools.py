@@ -74,7 +74,7 @@ class KafkaTools(LineProgram):
     @classmethod
     def version(cls):
         jars = os.listdir(os.path.join(cls.folder, "jars"))
-        return next(name for name in jars if name.startswith("kafka-tools-4")).removeprefix("kafka-tools-").removesuffix(".jar")
+        return next(name for name in jars if name.startswith("kafka-clients-")).removeprefix("kafka-clients-").removesuffix(".jar")
 
     @classmethod
     def java(cls, main, *options):

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- SPDX-License-Identifier: Apache-2.0 -->
-<!-- Names the jars of Apache Kafka itself: broker, command-line tools, Connect. Nothing is built by this file. -->
+<!-- Names the jars of Apache Kafka itself: broker and command-line tools. Nothing is built by this file. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>polylog.conformance</groupId>
@@ -11,8 +11,6 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <conformance.build>target</conformance.build>
     <kafka.version>4.4.0</kafka.version>
-    <!-- These two connectors stay one release behind. A worker runs the connectors of earlier releases. -->
-    <connectors.version>4.3.1</connectors.version>
   </properties>
   <build>
     <directory>${conformance.build}</directory>
@@ -27,26 +25,6 @@
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-tools</artifactId>
       <version>${kafka.version}</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-runtime</artifactId>
-      <version>${kafka.version}</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-file</artifactId>
-      <version>${connectors.version}</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-json</artifactId>
-      <version>${kafka.version}</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-mirror</artifactId>
-      <version>${connectors.version}</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
