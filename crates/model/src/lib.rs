@@ -15,6 +15,7 @@ pub mod base64;
 pub mod batch;
 pub mod cloud_event;
 pub mod compression;
+pub mod content_encoding;
 pub mod crc;
 pub mod error;
 pub mod fanout;

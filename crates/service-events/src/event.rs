@@ -9,7 +9,6 @@
 //!   keeps the original bytes.
 
 use crate::aws;
-use crate::encoding::{self, DECODED_BYTES_MAX};
 use crate::fields::{Field, Unreadable};
 use crate::pattern::Undecided;
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use contract::cloud_event::{self as format, is_json};
 use contract::service::SchemaDecoding;
 use model::batch::Record;
 use model::cloud_event::{Attribute, CloudEvent, DATA_CONTENT_TYPE, Mode, PARTITION_KEY, Spelling, content_type_of};
+use model::content_encoding::{self, DECODED_BYTES_MAX};
 use model::fanout;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
@@ -74,12 +74,17 @@ impl<'a> Event<'a> {
         let undeclared =
             || record.value.filter(|body| content_type_of(record).is_none() && format::is_structured(body));
         let event = format::of_record(record).or_else(|| format::read(undeclared()?).ok());
-        let encoding = encoding::of(record);
+        // A value that is JSON already is plain under any label.
+        let is_json = |value| serde_json::from_slice::<IgnoredAny>(value).is_ok();
+        let encoding = content_encoding::of(record).filter(|_| !record.value.is_some_and(is_json));
         let decoded = OnceCell::new();
         let is_packed = event.is_none() && encoding.is_some() && Mode::of_record(record) == Mode::Structured;
         let packed = encoding.as_deref().zip(record.value).filter(|_| is_packed);
         let unpacked = packed.and_then(|(encoding, body)| {
-            let json = decoded.get_or_init(|| encoding::decode(encoding, body)).as_ref().ok()?;
+            let json = decoded
+                .get_or_init(|| content_encoding::decode(encoding, body).ok_or(Undecided::Encoded))
+                .as_ref()
+                .ok()?;
             format::read(json).ok().map(owned)
         });
         let is_unpacked = unpacked.is_some();
@@ -154,7 +159,8 @@ impl<'a> Event<'a> {
     /// The broker cannot undo the encoding.
     pub fn decoded_data(&self) -> Result<&[u8], Undecided> {
         let Some(encoding) = &self.encoding else { return Ok(self.data()) };
-        self.decoded.get_or_init(|| encoding::decode(encoding, self.data())).as_deref().map_err(|why| *why)
+        let decode = || content_encoding::decode(encoding, self.data()).ok_or(Undecided::Encoded);
+        self.decoded.get_or_init(decode).as_deref().map_err(|why| *why)
     }
 
     /// The data as JSON by the schema that the record names. `None` if the record names none.
@@ -163,11 +169,12 @@ impl<'a> Event<'a> {
     /// The schema is missing or has not arrived yet, or the data does not fit it.
     pub(crate) fn data_by_schema(&self) -> Result<Option<&str>, Undecided> {
         // A schema describes the record's value, which in structured mode is more than the data.
-        let is_value = self.encoding.is_none() && self.record.value.is_some_and(|it| std::ptr::eq(it, self.data()));
-        match self
-            .by_schema
-            .get_or_init(|| if is_value { (self.decode)(&self.record) } else { SchemaDecoding::Unnamed })
-        {
+        let is_value = self.record.value.is_some_and(|it| std::ptr::eq(it, self.data()));
+        let decode = || match is_value.then(|| self.decoded_data()) {
+            Some(Ok(data)) => (self.decode)(&Record { value: Some(data), ..self.record }),
+            Some(Err(_)) | None => SchemaDecoding::Unnamed,
+        };
+        match self.by_schema.get_or_init(decode) {
             SchemaDecoding::Unnamed => Ok(None),
             SchemaDecoding::Json(json) => Ok(Some(json)),
             SchemaDecoding::Unfit | SchemaDecoding::Pending => Err(Undecided::Schema),

@@ -11,7 +11,6 @@ pub mod aws;
 mod coordinator;
 mod debts;
 pub mod definitions;
-mod encoding;
 pub mod event;
 mod fields;
 pub mod group;

@@ -137,7 +137,8 @@ fn sampled(schemas: &Schemas, client: &mut Client, topic: &Topic) -> Result<Colu
     let mut newest_id = None::<(i64, SchemaId)>;
     read(client, topic, &ranges, &mut |step| {
         let Some((_, _, record)) = step.record() else { return Ok(ControlFlow::Continue(())) };
-        let Some(value) = record.value else { return Ok(ControlFlow::Continue(())) };
+        let inflated = model::content_encoding::inflate(record);
+        let Some(value) = inflated.as_deref().or(record.value) else { return Ok(ControlFlow::Continue(())) };
         let (id, payload) = schemas::identify(value, schema_header(record));
         if let Some(id) = id.filter(|_| newest_id.is_none_or(|(time, _)| time <= record.timestamp_ms)) {
             newest_id = Some((record.timestamp_ms, id));

@@ -277,9 +277,10 @@ fn time(ms: i64) -> String {
 fn describe(answer: &MessageAnswer) -> [String; 6] {
     let message = &answer.message;
     let decoded = message.value.as_ref().and_then(|value| value.decoded.as_ref());
-    let schema = |it: &Decoded| match &it.error {
-        None => format!("{}, id {}", it.format, it.schema_id),
-        Some(why) => format!("{}, id {}; the body does not fit: {why}", it.format, it.schema_id),
+    let schema = |it: &Decoded| match (it.schema_id, &it.error) {
+        (None, _) => String::new(),
+        (Some(id), None) => format!("{}, id {id}", it.format),
+        (Some(id), Some(why)) => format!("{}, id {id}; the body does not fit: {why}", it.format),
     };
     let position = details([
         ("protocol", message.protocol.clone()),

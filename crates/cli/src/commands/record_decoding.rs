@@ -8,7 +8,7 @@ use crate::remote::api::Api;
 use crate::terminal::output::plain;
 use model::batch::Record;
 use ops::admin::schemas::shapes::SchemaAnswer;
-use ops::admin::schemas::{json_of, named_schema, write_guid};
+use ops::admin::schemas::{json_of, json_text, named_schema, write_guid};
 use schemas::{Format, KEY_HEADER, Schema, SchemaId, Source, VALUE_HEADER};
 use std::collections::BTreeMap;
 
@@ -33,7 +33,10 @@ impl RecordDecoder {
     /// # Errors
     /// The registry is unreachable, or refuses the user.
     pub fn decode(&mut self, record: &Record<'_>, offset: i64) -> Result<[Option<String>; 2], CommandError> {
-        Ok([self.one(record, record.key, KEY_HEADER, offset)?, self.one(record, record.value, VALUE_HEADER, offset)?])
+        let inflated = model::content_encoding::inflate(record);
+        let value = self.one(record, inflated.as_deref().or(record.value), VALUE_HEADER, offset)?;
+        let value = value.or_else(|| json_text(&inflated?).ok());
+        Ok([self.one(record, record.key, KEY_HEADER, offset)?, value])
     }
 
     fn one(

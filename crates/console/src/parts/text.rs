@@ -128,7 +128,9 @@ pub fn preview(payload: &Payload) -> Markup {
 
 /// Links to the schema that a payload names, and says why the payload does not fit.
 pub fn schema(view: &View, decoded: &Decoded) -> Markup {
-    let id = decoded.schema_id.to_string();
+    let Some(id) = decoded.schema_id.map(|id| id.to_string()) else {
+        return html! { (view.t(("decompressed", "已解压"))) };
+    };
     html! {
         a href=(view.link("schema", &[("name", &id)])) { (say!(view, "schema {id}", "Schema {id}")) }
         @if let Some(why) = &decoded.error { " " (view.t(("does not fit: ", "不匹配："))) span lang="en" { (long(why)) } }

@@ -21,10 +21,10 @@ mod tests;
 pub use index::{Index, Matching};
 pub use parse::{PATTERN_BYTES_MAX, PatternError};
 
-use crate::encoding::DECODED_BYTES_MAX;
 use crate::event::Event;
 use crate::fields::{Field, NESTING_MAX, VALUES_MAX};
 use comparison::Comparison;
+use model::content_encoding::DECODED_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -13,7 +13,6 @@
 //! A dead letter holds the event before its transform, so a user can mend the transform and then redrive the letter.
 
 use crate::definitions::{Destination, HOPS_MAX, ORIGIN, Owner};
-use crate::encoding::CONTENT_ENCODING;
 use crate::event::Event;
 use crate::group::Grouping;
 use crate::pattern::{Pattern, Undecided};
@@ -27,6 +26,7 @@ use kernel::ledger::queue::SettleReason;
 use model::NamespaceId;
 use model::batch::{self, Builder, Record};
 use model::cloud_event::{CONTENT_TYPE, Spelling};
+use model::content_encoding::CONTENT_ENCODING;
 use model::fanout::{self, FANOUT_MAX};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};

@@ -10,7 +10,6 @@
 
 use super::oauth::Tokens;
 use crate::definitions::{Kind, Mode, Owner, Sealed, Secrets, Webhook};
-use crate::encoding::CONTENT_ENCODING;
 use crate::event::REPLY;
 use crate::event::{Event, Position};
 use crate::requests::ActiveWebhook;
@@ -26,6 +25,7 @@ use kernel::auth::Access;
 use model::base64;
 use model::batch::Record;
 use model::cloud_event::{CONTENT_TYPE, EventError, STRUCTURED_JSON};
+use model::content_encoding::CONTENT_ENCODING;
 use model::planted::{Bug, planted};
 use model::{ConnectionId, NamespaceId};
 use sha2::{Digest, Sha256};

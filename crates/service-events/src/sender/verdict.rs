@@ -6,7 +6,6 @@
 //! Source: RFC 9110, section 10.2.3 (`Retry-After`); the data plane contract of Knative Eventing (replies).
 
 use crate::definitions::{HOPS_MAX, ORIGIN};
-use crate::encoding::CONTENT_ENCODING;
 use crate::event::{FANOUT, HOPS, REPLY};
 use bytes::Bytes;
 use chrono::DateTime;
@@ -19,6 +18,7 @@ use kernel::catalog::Topic;
 use model::ShardId;
 use model::batch::{self, NewRecord};
 use model::cloud_event::{Attribute, CloudEvent, PARTITION_KEY};
+use model::content_encoding::CONTENT_ENCODING;
 use model::fanout::{self, FANOUT_MAX};
 use model::partitioner::place_of;
 use std::collections::BTreeMap;

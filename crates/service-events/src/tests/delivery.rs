@@ -3,7 +3,6 @@
 
 use super::world::{Fault, World, bodies, record, to_queue, to_topic, trigger};
 use crate::definitions::{Cause, Destination, Kind, Target, TransformText};
-use crate::encoding::DECODED_BYTES_MAX;
 use crate::group::MessageGroup;
 use crate::pattern::Undecided;
 use crate::requests::{Replay, Resume, SetPause};
@@ -14,6 +13,7 @@ use kernel::mirror::{SiteRole, SiteStatus, logs};
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, NewRecord, Numbering};
 use model::compression::{Compression, compress};
+use model::content_encoding::DECODED_BYTES_MAX;
 use model::partitioner::place_of;
 use model::random::Random;
 use model::{Offset, ShardId};

@@ -96,7 +96,9 @@ impl Decoder {
     /// The registry does not answer. The decoder has added no row then.
     pub fn push(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), Failure> {
         if let Some(body) = &mut self.body {
-            body.push(record)?;
+            let inflated = model::content_encoding::inflate(record);
+            body.push(&Record { value: inflated.as_deref().or(record.value), ..*record })?;
+            self.bytes += inflated.map_or(0, |inflated| inflated.len());
         }
         let error = self.body.as_ref().and_then(|body| body.rows.error());
         for source in &mut self.sources {

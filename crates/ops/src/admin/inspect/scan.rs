@@ -191,14 +191,14 @@ impl<'a> Scan<'a> {
         self.scanned_bytes >= SCANNED_BYTES_MAX || self.scope.host.now().mono_us >= self.deadline_us
     }
 
-    /// True if the terms must also see the record's body as its schema reads that body.
+    /// True if the terms must also see the record's body after inflation, or as its schema reads it.
     fn needs_decoding(&self, record: &Record<'_>) -> bool {
-        self.terms.reads_body() && Decoder::names_schema(record)
+        self.terms.reads_body() && Decoder::can_decode(record)
     }
 
     async fn matches_decoded(&mut self, record: &Record<'_>, origin: Origin) -> bool {
-        let json = self.decoder.body(record).await;
-        json.is_some_and(|json| self.terms.matches_each(&Record { value: Some(json.as_bytes()), ..*record }, origin))
+        let body = self.decoder.body(record).await;
+        body.is_some_and(|body| self.terms.matches_each(&Record { value: Some(&body), ..*record }, origin))
     }
 
     async fn matches(&mut self, record: &Record<'_>, origin: Origin) -> bool {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A message's key or body as JSON, by the schema that the message names in a prefix or in a header.
+//! A message's key or body as JSON, by the schema that the message names in a prefix or in a header. A body with a
+//! `content-encoding` is inflated first.
 //!
 //! Owns: the schemas of one operation, and their bounds. Must not know: where the message lies.
 //! Invariant: decoding never fails an operation. Without a readable schema, the caller shows the plain bytes.
@@ -9,6 +10,7 @@ use crate::admin::Scope;
 use crate::admin::messages::Payload;
 use contract::service::SchemaDecoding;
 use model::batch::Record;
+use model::content_encoding;
 use schemars::JsonSchema;
 use schemas::{KEY_HEADER, SchemaId, VALUE_HEADER};
 use serde::{Deserialize, Serialize};
@@ -26,11 +28,11 @@ const ANSWER_US_MAX: u64 = 2_000_000;
 /// A decoded key is cut at this size.
 const KEY_BYTES_MAX: usize = 4 * 1024;
 
-/// Bytes as their schema reads them.
+/// Bytes as their schema reads them, or compressed JSON after inflation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Decoded {
-    /// The id of the schema.
-    pub schema_id: u32,
+    /// The id of the schema; null for compressed JSON without one.
+    pub schema_id: Option<u32>,
     /// `AVRO`, `PROTOBUF` or `JSON`.
     pub format: String,
     /// The value as JSON text, cut like the bytes; null if the bytes do not fit the schema.
@@ -58,7 +60,13 @@ pub fn json_of(schema: &schemas::Schema, payload: schemas::Payload<'_>) -> Resul
     if schema.format() != schemas::Format::Json {
         return schema.to_json(payload).map(|value| value.to_string()).map_err(|invalid| invalid.to_string());
     }
-    let text = str::from_utf8(payload.body()).map_err(|error| error.to_string())?;
+    json_text(payload.body())
+}
+
+/// # Errors
+/// The reason why the bytes are not JSON.
+pub fn json_text(bytes: &[u8]) -> Result<String, String> {
+    let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
     serde_json::from_str::<serde::de::IgnoredAny>(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
@@ -91,23 +99,29 @@ impl Decoder {
         Decoder { registry, known: BTreeMap::new(), schemas_bytes: 0, answer_bytes: 0, spent_us: 0 }
     }
 
-    /// True if the record's body seems to name a schema.
-    pub(in crate::admin) fn names_schema(record: &Record<'_>) -> bool {
+    /// True if the record's body is compressed, or seems to name a schema.
+    pub(in crate::admin) fn can_decode(record: &Record<'_>) -> bool {
         record.value.is_some_and(|value| named_schema(record, value, VALUE_HEADER).is_some())
+            || content_encoding::of(record).is_some()
     }
 
     /// The body for the test of a trigger. The error is the schema that [`Decoder::schema`] must fetch first.
     pub(in crate::admin) fn known_body(&self, record: &Record<'_>) -> Result<SchemaDecoding, SchemaId> {
-        let Some((id, payload)) = record.value.and_then(|value| named_schema(record, value, VALUE_HEADER)) else {
+        let inflated = content_encoding::inflate(record);
+        let value = inflated.as_deref().or(record.value);
+        let Some((id, payload)) = value.and_then(|value| named_schema(record, value, VALUE_HEADER)) else {
             return Ok(SchemaDecoding::Unnamed);
         };
         Ok(decode_with(self.known.get(&id).ok_or(id)?.as_ref().map(|(_, schema)| &**schema), payload))
     }
 
-    /// The whole body as JSON, for a search.
-    pub(in crate::admin) async fn body(&mut self, record: &Record<'_>) -> Option<String> {
-        let (id, payload) = named_schema(record, record.value?, VALUE_HEADER)?;
-        json_of(&self.schema(id).await?.1, payload).ok()
+    /// The whole decoded body, for a search.
+    pub(in crate::admin) async fn body(&mut self, record: &Record<'_>) -> Option<Vec<u8>> {
+        let inflated = content_encoding::inflate(record);
+        let Some((id, payload)) = named_schema(record, inflated.as_deref().or(record.value)?, VALUE_HEADER) else {
+            return inflated;
+        };
+        json_of(&self.schema(id).await?.1, payload).ok().map(String::into_bytes)
     }
 
     /// Adds the decoded forms to the shown key and body of `record`. The body's JSON is cut at `bytes_max`.
@@ -118,23 +132,29 @@ impl Decoder {
         bytes_max: usize,
     ) {
         if let Some((shown, bytes)) = key.zip(record.key) {
-            shown.decoded = self.decode(named_schema(record, bytes, KEY_HEADER), KEY_BYTES_MAX).await;
+            shown.decoded = self.decode(record, bytes, KEY_HEADER, KEY_BYTES_MAX).await;
         }
         if let Some((shown, bytes)) = value.zip(record.value) {
-            shown.decoded = self.decode(named_schema(record, bytes, VALUE_HEADER), bytes_max).await;
+            shown.decoded = self.decode(record, bytes, VALUE_HEADER, bytes_max).await;
         }
     }
 
-    async fn decode(&mut self, named: Option<(SchemaId, schemas::Payload<'_>)>, bytes_max: usize) -> Option<Decoded> {
-        let (id, payload) = named.filter(|_| self.answer_bytes < ANSWER_BYTES_MAX && self.spent_us < ANSWER_US_MAX)?;
+    async fn decode(&mut self, record: &Record<'_>, bytes: &[u8], header: &str, bytes_max: usize) -> Option<Decoded> {
+        if self.answer_bytes >= ANSWER_BYTES_MAX || self.spent_us >= ANSWER_US_MAX {
+            return None;
+        }
         let began_us = self.registry.scope.host.now().mono_us;
-        let decoded = self.schema(id).await.map(|(schema_id, schema)| {
-            let (json, error) =
-                json_of(&schema, payload).map_or_else(|why| (None, Some(why)), |json| (Some(json), None));
+        let inflated = (header == VALUE_HEADER).then(|| content_encoding::inflate(record)).flatten();
+        let found = match named_schema(record, inflated.as_deref().unwrap_or(bytes), header) {
+            Some((id, payload)) => self.schema(id).await.map(|(id, it)| (Some(id), it.format(), json_of(&it, payload))),
+            None => inflated.and_then(|it| json_text(&it).ok()).map(|json| (None, schemas::Format::Json, Ok(json))),
+        };
+        let decoded = found.map(|(schema_id, format, json)| {
+            let (json, error) = json.map_or_else(|why| (None, Some(why)), |json| (Some(json), None));
             let bytes_max = bytes_max.min(ANSWER_BYTES_MAX);
             let truncated = json.as_ref().is_some_and(|json| json.len() > bytes_max);
             let json = json.map(|json| json[..json.floor_char_boundary(bytes_max)].to_owned());
-            Decoded { schema_id, format: schema.format().name().to_owned(), json, truncated, error }
+            Decoded { schema_id, format: format.name().to_owned(), json, truncated, error }
         });
         self.answer_bytes += decoded.as_ref().and_then(|decoded| decoded.json.as_ref()).map_or(0, String::len);
         self.spent_us += self.registry.scope.host.now().mono_us - began_us;

@@ -16,7 +16,7 @@ pub(super) mod operations;
 mod registering;
 pub mod shapes;
 
-pub use decoding::{Decoded, Decoder, decode_with, json_of, key_of, named_schema};
+pub use decoding::{Decoded, Decoder, decode_with, json_of, json_text, key_of, named_schema};
 pub use registering::{Candidate, Registered, compile};
 
 use super::{Admin, AdminError, ErrorKind, Result, Scope};

@@ -67,3 +67,17 @@ fn records_and_queued_messages_appear_as_their_schema_reads_them() {
         assert!(answer.contains(r#""json":"{\"cents\":21}""#), "{answer}");
     }
 }
+
+#[test]
+fn a_compressed_body_is_inflated_first_with_or_without_a_schema() {
+    let cli = Cli::new();
+    cli.run_with("schema add orders-value -", FIRST).ok();
+    let lines = [&b"\0\0\0\0\x01\x2a"[..], br#"{"cents":21}"#].map(|body| {
+        let body = model::compression::compress(model::compression::Compression::Zstd, body).unwrap();
+        json!({ "value_base64": base64::write(&body) }).to_string() + "\n"
+    });
+    cli.run_with("produce orders --create --input json --header content-encoding=zstd", &lines.concat()).ok();
+    for command in ["consume orders --decode", "message find --topic orders $.cents:21"] {
+        assert_eq!(cli.run(command).ok().matches("{\"cents\":21}\n").count(), 2, "{command}");
+    }
+}

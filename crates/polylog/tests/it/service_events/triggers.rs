@@ -66,7 +66,7 @@ fn patterns_transforms_and_trials_read_data_with_a_schema_and_an_unknown_schema_
     // Avro writes twice the number. The last record names the second schema.
     Client::connect(node.kafka).produce("bus", &[b"\0\0\0\0\x01\x04", b"\0\0\0\0\x01\x02", b"\0\0\0\0\x02\x06"]);
     until(|| administer(&node, "GET /v1/triggers/t")["dead_letters"] == 2);
-    assert_eq!(take_all(&node, "out"), [r#"{"n":1}"#]);
+    until(|| take_all(&node, "out") == [r#"{"n":1}"#]);
     until(|| Client::connect(node.kafka).fetch_all("copy", 0) == ["\0\0\0\0\x01\x02"]);
     let tested = administer(&node, "POST /v1/triggers/t/test {}")["events"].take();
     assert_eq!([&tested[1]["matched"], &tested[2]["matched"]], [true, false]);
@@ -78,8 +78,30 @@ fn patterns_transforms_and_trials_read_data_with_a_schema_and_an_unknown_schema_
     // The router remembers for a second that the schema was missing.
     until(|| {
         cli(&node, "trigger redrive t --yes");
-        take_all(&node, "out") == [r#"{"n2":3}"#]
+        take_all(&node, "out") == [r#"{"n":1}"#, r#"{"n2":3}"#]
     });
+}
+
+#[test]
+fn patterns_transforms_and_trials_inflate_first_with_or_without_a_schema() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &SHARDS);
+    add_bus(&node);
+    let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": "n", "type": "int" }] });
+    administer(&node, &format!("POST /registry/subjects/s/versions {}", json!({ "schema": schema.to_string() })));
+    let targets = json!([{ "queue": "out", "transform": { "path": "$.data" } }]);
+    let trigger = json!({ "topic": "bus", "pattern": { "data": { "n": [7] } }, "targets": targets });
+    administer(&node, &format!("PUT /v1/triggers/t {trigger}"));
+    for plain in [&br#"{"n":7}"#[..], b"\0\0\0\0\x01\x0e"] {
+        let body = compress(Compression::Gzip, plain).unwrap();
+        let head = "POST /topics/bus HTTP/1.1\r\nHost: localhost\r\nContent-Encoding: gzip\r\nContent-Length:";
+        let head = format!("{head} {}\r\n\r\n", body.len());
+        assert_eq!(Message { head, body }.send_to(web_client::address(&node)).unwrap().status(), 202);
+    }
+    until(|| administer(&node, "GET /v1/queues/out")["ready"] == 2);
+    assert_eq!(take_all(&node, "out"), [r#"{"n":7}"#; 2]);
+    let tested = administer(&node, "POST /v1/triggers/t/test {}")["events"].take();
+    assert_eq!([&tested[0]["matched"], &tested[1]["matched"]], [true, true]);
 }
 
 #[test]

@@ -167,8 +167,8 @@ fn written_by_sqs() -> Seen {
 
 // The readers.
 
-fn read_kafka(node: &Node) -> Seen {
-    let fetch = fetch_request("t", 0).with_min_bytes(1).with_max_wait_ms(50_000);
+fn read_kafka(node: &Node, topic: &str) -> Seen {
+    let fetch = fetch_request(topic, 0).with_min_bytes(1).with_max_wait_ms(50_000);
     let stored = Client::connect(node.kafka).call(12, &fetch).responses.remove(0).partitions.remove(0).records.unwrap();
     let header = Header::read(&stored).unwrap();
     let record = Records::of(&stored[HEADER_BYTES..], &header).next().unwrap().unwrap();
@@ -216,14 +216,12 @@ fn read_mqtt(subscriber: &mut MqttClient) -> Seen {
     (words[3..].iter().filter_map(header).collect(), body)
 }
 
-fn from_http(mut delivery: Value) -> Seen {
+fn read_http(node: &Node) -> Seen {
+    let receive = "POST /topics/t/groups/g/receive?from=start&wait_s=50";
+    let mut delivery = WebClient::connect(node).ok(receive)["messages"][0].take();
     let body = delivery["body_base64"].as_str().map(|body| base64::read(body).unwrap());
     let body = body.unwrap_or_else(|| delivery["body"].as_str().unwrap().into());
     (serde_json::from_value(delivery["headers"].take()).unwrap(), body)
-}
-
-fn read_http(node: &Node) -> Seen {
-    from_http(WebClient::connect(node).ok("POST /topics/t/groups/g/receive?from=start&wait_s=50")["messages"][0].take())
 }
 
 fn read_sqs(node: &Node) -> Seen {
@@ -253,27 +251,32 @@ fn check(write: fn(&Node), (headers, body): Seen, reaches_mqtt: bool) {
     let (sender, requests) = std::sync::mpsc::channel();
     let endpoint = wire::serve(move |request| sender.send(request).ok().map(|()| Message::response(204, "")));
     let forwarded = headers.keys().filter(|name| !name.starts_with("content-") && !name.starts_with("trace"));
-    let webhook = json!({ "url": format!("http://{endpoint}/"), "forwarded_headers": Vec::from_iter(forwarded) });
-    administer(&node, &format!("PUT /v1/webhooks/w {webhook}"));
-    administer(&node, "PUT /v1/queues/copies {}");
+    let forwarded = Vec::from_iter(forwarded);
+    // One webhook forwards at most 16 headers.
+    let (first, second) = forwarded.split_at(forwarded.len() / 2);
+    for (name, forwarded) in [("first", first), ("second", second)] {
+        let webhook = json!({ "url": format!("http://{endpoint}/"), "forwarded_headers": forwarded });
+        administer(&node, &format!("PUT /v1/webhooks/{name} {webhook}"));
+    }
+    administer(&node, r#"PUT /v1/topics/copies {"partition_count":1}"#);
     let wanted: serde_json::Map<_, _> = headers.iter().map(|(name, value)| (name.clone(), json!([value]))).collect();
     let pattern = json!({ "data": { "n": [7] }, "headers": wanted });
-    let targets = json!([{ "webhook": "w" }, { "queue": "copies" }]);
+    let targets = json!([{ "webhook": "first" }, { "webhook": "second" }, { "topic": "copies" }]);
     let trigger = json!({ "topic": "t", "pattern": pattern, "targets": targets });
     administer(&node, &format!("PUT /v1/triggers/all {trigger}"));
     write(&node);
-    let copy = from_http(WebClient::connect(&node).ok("POST /queues/copies/receive?wait_s=50")["messages"][0].take());
-    let posted = requests.recv_timeout(LONG).unwrap();
+    let [posted, also_posted] = [(); 2].map(|()| requests.recv_timeout(LONG).unwrap());
+    let heads = posted.head + &also_posted.head;
     let line = |line: &str| line.split_once(": ").map(|(name, value)| (name.to_owned(), value.to_owned()));
 
     let mut readers = vec![
-        ("Kafka", read_kafka(&node)),
+        ("Kafka", read_kafka(&node, "t")),
         ("AMQP", read_amqp(&node)),
         ("RocketMQ", read_rocketmq(&node)),
         ("HTTP", read_http(&node)),
         ("SQS", read_sqs(&node)),
-        ("a trigger's queue", copy),
-        ("a webhook", (posted.head.lines().filter_map(line).collect(), posted.body)),
+        ("a trigger's copy", read_kafka(&node, "copies")),
+        ("a webhook", (heads.lines().filter_map(line).collect(), posted.body)),
     ];
     if reaches_mqtt {
         readers.push(("MQTT", read_mqtt(&mut subscriber)));

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The header `content-encoding` of a record, and the bounded decompression of its value.
 //!
-//! Owns: which words of that header name a coding. Must not know: events. Source: RFC 9110, section 8.4.
+//! Owns: which words of that header name a coding. Must not know: what the data means.
+//! Source: RFC 9110, section 8.4.
 
-use crate::pattern::Undecided;
-use model::batch::Record;
-use model::compression::{self, Compression};
-use serde::de::IgnoredAny;
+use crate::batch::Record;
+use crate::compression::{self, Compression};
 use std::io::Read;
 
 pub const CONTENT_ENCODING: &str = "content-encoding";
@@ -34,26 +33,26 @@ const CODINGS: [(&str, Option<Compression>); 12] = [
 /// The codings of a record's value, as HTTP lists them. `None` for a value that needs no decoding.
 ///
 /// AMQP's clients also put a character set into this header: Celery writes `utf-8`, and Spring `gzip:UTF-8`. An HTTP
-/// server would refuse such a word, so only [`CODINGS`] count. A value that is JSON already is plain under any label.
+/// server would refuse such a word, so only [`CODINGS`] count.
 pub fn of(record: &Record<'_>) -> Option<String> {
     let (_, header) = record.headers().find(|(name, _)| name.eq_ignore_ascii_case(CONTENT_ENCODING.as_bytes()))?;
     let header = str::from_utf8(header.filter(|header| header.len() <= HEADER_BYTES_MAX)?).ok()?;
     let known = |word: &str| CODINGS.iter().map(|(name, _)| *name).find(|name| name.eq_ignore_ascii_case(word.trim()));
     let codings: Vec<&str> = header.split([',', ':']).filter_map(known).collect();
-    let value = record.value.filter(|value| !value.is_empty() && !codings.is_empty())?;
-    serde_json::from_slice::<IgnoredAny>(value).is_err().then(|| codings.join(", "))
+    record.value.filter(|value| !value.is_empty() && !codings.is_empty()).map(|_| codings.join(", "))
 }
 
-/// Undoes an encoding that [`of`] has returned.
-///
-/// # Errors
-/// [`Undecided::Encoded`] for several codings, a coding without a codec, and data that is damaged or too large.
-pub fn decode(encoding: &str, data: &[u8]) -> Result<Vec<u8>, Undecided> {
+/// Undoes an encoding that [`of`] has returned. `None` for several codings, a coding without a codec, and data that is
+/// damaged or too large.
+pub fn decode(encoding: &str, data: &[u8]) -> Option<Vec<u8>> {
     let codec = CODINGS.iter().find(|(name, _)| *name == encoding).and_then(|(_, codec)| *codec);
-    let reader = compression::reader(codec.ok_or(Undecided::Encoded)?, data, DECODED_BYTES_MAX);
+    let reader = compression::reader(codec?, data, DECODED_BYTES_MAX).ok()?;
     let mut decoded = Vec::new();
-    match reader.map(|reader| reader.take(DECODED_BYTES_MAX as u64 + 1).read_to_end(&mut decoded)) {
-        Ok(Ok(..=DECODED_BYTES_MAX)) => Ok(decoded),
-        _ => Err(Undecided::Encoded),
-    }
+    let bytes = reader.take(DECODED_BYTES_MAX as u64 + 1).read_to_end(&mut decoded).ok()?;
+    (bytes <= DECODED_BYTES_MAX).then_some(decoded)
+}
+
+/// The record's value without its encoding. `None` if the value has no encoding that the broker can undo.
+pub fn inflate(record: &Record<'_>) -> Option<Vec<u8>> {
+    decode(&of(record)?, record.value?)
 }
