@@ -290,7 +290,7 @@ impl Groups {
             Ask::List(list) => answer(out, requester, &administer::list(&self.stored, who, &list)),
             Ask::ReadCommits(read) => {
                 let base = *self.offsets_topic_base.get_or_insert(offsets_topic::base_offset(now, &self.stored));
-                let records = offsets_topic::read(&self.stored, who.namespace, base, &read);
+                let records = offsets_topic::read(&self.stored, &self.topics, who.namespace, base, &read);
                 answer(out, requester, &Answer::CommitRecords(records));
             }
             Ask::ShareHeartbeat(beat) => {

@@ -13,6 +13,7 @@
 use super::messages::{CommitRecords, ReadCommits};
 use super::pairs::GroupName;
 use super::stored::{Committed, Stored};
+use super::topics::Topics;
 use crate::wire::{Format, Text, Uuid, Writer};
 use model::batch::{self, NewRecord, Numbering};
 use model::{LeaderEpoch, NamespaceId, Now, Offset};
@@ -32,7 +33,7 @@ const FORMAT: Format = Format { version: 0, flexible: false };
 struct Change<'a> {
     group: &'a GroupName,
     /// The topic and the partition. `None` for the group itself.
-    partition: Option<(&'a Text, i32)>,
+    partition: Option<(&'a str, i32)>,
     /// `None` for a tombstone.
     committed: Option<&'a Committed>,
 }
@@ -43,18 +44,20 @@ pub fn base_offset(now: Now, stored: &Stored) -> u64 {
 }
 
 /// Looks at each group once, but only at the offsets of groups that have committed since `read.from_offset`.
-pub fn read(stored: &Stored, namespace: NamespaceId, base: u64, read: &ReadCommits) -> CommitRecords {
+pub fn read(stored: &Stored, topics: &Topics, namespace: NamespaceId, base: u64, read: &ReadCommits) -> CommitRecords {
     let from = u64::try_from(read.from_offset).unwrap_or(0).saturating_sub(base);
     let count_max = if read.bytes_max > 0 { RECORDS_MAX } else { 1 };
     let groups = stored.by_name().filter(|group| group.name.namespace == namespace && group.sequence_max >= from);
     let commits = groups.flat_map(|group| {
         group.offsets.iter().filter(|(_, committed)| committed.sequence >= from).filter_map(|(key, committed)| {
-            let partition = Some((stored.topic_name(key.0)?, key.1));
+            // The commits of a restored topic come back without the coordinator's own copy of the name.
+            let in_catalog = || topics.with_id(namespace, key.0).map(|topic| &*topic.name);
+            let partition = Some((stored.topic_name(key.0).map(Text::as_str).or_else(in_catalog)?, key.1));
             Some((committed.sequence, Change { group: &group.name, partition, committed: Some(committed) }))
         })
     });
     let deletions = stored.deletions().filter(|it| it.sequence >= from && it.name.namespace == namespace).map(|it| {
-        let partition = it.partition.as_ref().map(|(topic, index)| (topic, *index));
+        let partition = it.partition.as_ref().map(|(topic, index)| (topic.as_str(), *index));
         (it.sequence, Change { group: &it.name, partition, committed: None })
     });
     let mut oldest = BTreeMap::new();
@@ -112,7 +115,7 @@ impl Change<'_> {
         key.i16(if self.partition.is_some() { 1 } else { 2 });
         key.string(FORMAT, Some(self.group.group.as_str()));
         if let Some((topic, index)) = self.partition {
-            key.string(FORMAT, Some(topic.as_str()));
+            key.string(FORMAT, Some(topic));
             key.i32(index);
         }
         let value = self.committed.map(|Committed { offset, leader_epoch, metadata, .. }| {

@@ -335,7 +335,7 @@ impl Stored {
             }
             Key::Offset { name, topic, partition } => {
                 let committed = pair.value.as_ref().map(|value| read_offset(value, self.sequence_next)).transpose();
-                self.sequence_next += 1;
+                self.sequence_next += u64::from(pair.value.is_some());
                 let number = self.make(&name);
                 if let Some(group) = self.groups.get_mut(&number) {
                     group.put_offset(topic, partition, committed.as_ref().ok().cloned().flatten());

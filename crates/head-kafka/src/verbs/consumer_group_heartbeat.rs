@@ -4,7 +4,7 @@
 
 use super::asks::{self, GroupReply};
 use super::task::{self, Finish, VerbTask};
-use crate::coordinator::messages::{Answer, Ask, ConsumerHeartbeat};
+use crate::coordinator::messages::{Answer, Ask, ConsumerHeartbeat, OFFSETS_TOPIC};
 use crate::coordinator::{Assignor, JOINS, SUSPENDS, TopicPattern};
 use crate::errors;
 use crate::wire::messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -63,6 +63,10 @@ fn violation(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Option<&'
         (is_blank(&request.member_id) && !gets_id, "MemberId must not be empty."),
         (request.instance_id.as_ref().is_some_and(is_blank), "InstanceId must not be empty."),
         (request.rack_id.as_ref().is_some_and(is_blank), "RackId must not be empty."),
+        (
+            request.subscribed_topic_names.iter().flatten().any(|name| name.as_str() == OFFSETS_TOPIC),
+            "To read __consumer_offsets, assign its partition 0, or use group.protocol=classic.",
+        ),
         (request.member_epoch < SUSPENDS, "MemberEpoch must be at least -2."),
         (request.member_epoch == SUSPENDS && request.instance_id.is_none(), "MemberEpoch -2 needs an InstanceId."),
         (joins && request.rebalance_timeout_ms < 0, "A join needs RebalanceTimeoutMs."),

@@ -326,6 +326,7 @@ pub(crate) mod violation {
     pub const NAME_DOTS: &str = "a topic name is not \".\" or \"..\"";
     pub const NAME_LONG: &str = "a topic name has at most 255 bytes";
     pub const NAME_CONTROL: &str = "a topic name has no control characters";
+    pub const NAME_RESERVED: &str = "the name __consumer_offsets belongs to the view of committed offsets";
     pub const BATCH_LARGE: &str = "the batch size limit must not exceed 16 MiB";
     pub const SETTINGS_LARGE: &str = "the topic's settings exceed 64 KiB";
     pub const MIRROR: &str =
@@ -340,7 +341,7 @@ pub(crate) mod violation {
         "polylog.ack=written needs a log on a local disk; in a cluster, every take-over would lose records";
     pub const ACK_FORMAT: &str =
         "polylog.ack=written needs format 4. Upgrade every node, and then run `polylog upgrade finalize`";
-    const ALL: [&str; 14] = [
+    const ALL: [&str; 15] = [
         ACK_IN_BUCKET,
         ACK_FORMAT,
         MIRROR,
@@ -349,6 +350,7 @@ pub(crate) mod violation {
         NAME_DOTS,
         NAME_LONG,
         NAME_CONTROL,
+        NAME_RESERVED,
         BATCH_LARGE,
         SETTINGS_LARGE,
         POOL_DENIED,

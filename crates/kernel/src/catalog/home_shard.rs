@@ -206,6 +206,9 @@ pub(crate) fn decide_declare(
     if topics.catalog.named(ctx.namespace, &declare.name).is_some() || topics.get(declare.topic).is_some() {
         return Err(DeclareError::Exists);
     }
+    if &*declare.name == "__consumer_offsets" {
+        return Err(DeclareError::Name(violation::NAME_RESERVED));
+    }
     if declare.topic == TopicId::NONE {
         return Err(DeclareError::Setting(violation::ID_ZERO));
     }
