@@ -493,7 +493,9 @@ impl Connection {
         let Some(placement) = topic.partitions.get(at) else {
             return self.published(now, request_id, Outcome::Accepted);
         };
-        if deduplication::window_ms(&topic.settings.stored).is_some() {
+        // The plain publish below refuses a batch that is too large.
+        let fits = batch.bytes().len() <= topic.settings.batch_bytes_max as usize;
+        if fits && deduplication::window_ms(&topic.settings.stored).is_some() {
             // A retry comes over another connection, and so chooses another partition. The home shard knows all ids.
             let plain = Route::plain("".into(), vec![topic.name.to_string().into()], batch, crate::ORIGIN);
             let promise = if request_id.confirm.is_some() { Promise::Answer } else { Promise::Storage };

@@ -208,6 +208,8 @@ pub static TABLE: &[Entry] = &[
     // Polylog's own.
     row(Queue, ORDER_BY_KEY, QUEUES, ARGUMENT, queue::order_by_key,
         Implemented("Polylog only. Keeps each key in order. Such a queue has no priorities.")),
+    row(Queue, queue::RETENTION_MS, QUEUES, ARGUMENT | UNCOMPARED, any,
+        Implemented("Polylog only. The retention period of SQS, which acts as a second x-message-ttl.")),
     row(Queue, OVERLOAD_WAIT_MS, ALL, LIMIT, queue::milliseconds,
         Implemented("Polylog only. Limits the wait of a publish under overload.")),
     row(Queue, DEDUPLICATION_WINDOW_MS, ALL, LIMIT, queue::deduplication_window,

@@ -20,6 +20,7 @@ use std::sync::Arc;
 const PROOFS: &str = "\
 x-expires | I:5 | $; wait 9; get | NOT_FOUND
 x-message-ttl | I:5 | $; put a; wait 9; get | get-empty
+x-retention-ms | I:5 | $; put a; wait 9; get | get-empty
 x-dead-letter-exchange | S:amq.fanout | $; bind amq.fanout k; put a; get; basic.reject delivery_tag=1; get | body a
 x-dead-letter-routing-key | S:k | $ x-dead-letter-exchange=S:amq.direct; bind amq.direct k; put a; get; \
     basic.reject delivery_tag=1; get | body a
@@ -157,9 +158,11 @@ fn prove(entry: &Entry, queue_type: QueueType) {
             let settings = crate::map::exchange_settings(&declare, &Policies::default()).expect("valid arguments");
             return assert!(settings.checks[0].check.values.as_ref().is_some_and(|rule| !rule.is_full));
         }
-        // A stream is a topic, and the kernel's tests cover a topic's retention.
+        // A stream is a topic, and other tests cover a topic's retention and its window.
         ("x-max-age", _) => return prove_settings(entry, queue_type, "S:1h", ""),
-        ("x-max-length-bytes", QueueType::Stream) => return prove_settings(entry, queue_type, "I:1", ""),
+        ("x-max-length-bytes" | "x-deduplication-window-ms", QueueType::Stream) => {
+            return prove_settings(entry, queue_type, "I:1", "");
+        }
         _ => {}
     }
     let mut proofs = PROOFS.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
@@ -206,7 +209,10 @@ fn each_refused_entry_gives_its_reason() {
             (_, Some(key)) if !entry.is(ARGUMENT) => crate::usable_key(key).expect_err(key).to_owned(),
             (Subject::ExchangeType, _) => play(QueueType::Quorum, &format!("; exchange {}", entry.name)),
             (Subject::Consumer, _) => play(QueueType::Quorum, &format!("; consume c {}=I:1", entry.name)),
-            (Subject::Queue, _) => play(QueueType::Quorum, &format!("{}=t:true;", entry.name)),
+            (Subject::Queue, _) => {
+                let declare = format!("a 1 queue.declare queue=q durable=true arguments={{{}=t:true}}", entry.name);
+                Broker::new().send(&declare).join("\n")
+            }
             _ => panic!("nothing refuses {}", entry.name),
         };
         assert!(heard.contains(reason), "{heard}");
