@@ -176,7 +176,7 @@ fn crontab(text: &str) -> Result<Cron, String> {
 
 /// EventBridge counts the days of the week from Sunday as 1, and has a field for the year.
 fn event_bridge(text: &str) -> Result<Cron, String> {
-    let [_, _, day, _, weekday, year] = text.split_whitespace().collect::<Vec<_>>()[..] else {
+    let [minute, hour, day, month, weekday, year] = text.split_whitespace().collect::<Vec<_>>()[..] else {
         return Err("cron(…) has six fields: minute, hour, day of month, month, day of week and year".to_owned());
     };
     if (day == "?") == (weekday == "?") || text.matches('?').count() > 1 {
@@ -187,7 +187,17 @@ fn event_bridge(text: &str) -> Result<Cron, String> {
         return Err("in cron(…), list the days of the week and the years without / and +".to_owned());
     }
     let parser = CronParser::builder().alternative_weekdays(true).sloppy_ranges(true);
-    parser.build().parse(&format!("0 {text}")).map_err(|error| error.to_string())
+    let text = format!("0 {minute} {} {day} {month} {weekday} {year}", across_midnight(hour));
+    parser.build().parse(&text).map_err(|error| error.to_string())
+}
+
+/// EventBridge documents ranges of hours that pass midnight, such as `20-2`. The library needs `20-23,0-2`.
+fn across_midnight(hours: &str) -> String {
+    let split = |item: &str| match item.split_once('-').map(|(from, to)| (from.parse::<u8>(), to.parse::<u8>())) {
+        Some((Ok(from), Ok(to))) if from > to => format!("{from}-23,0-{to}"),
+        _ => item.to_owned(),
+    };
+    hours.split(',').map(split).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -231,7 +241,8 @@ mod tests {
         cron(0 9 * * ? */3)     | UTC           | 2027-01-01T00:00 | !without /
         cron(0 9 ? * 0 *)       | UTC           | 2027-01-01T00:00 | !invalid
         cron(0 9 ? * L *)       | UTC           | 2027-01-01T00:00 | !invalid
-        cron(0 22-2 * * ? *)    | UTC           | 2027-01-01T00:00 | !invalid
+        cron(0 23-1 * * ? *)    | UTC           | 2027-01-01T00:30 | 01-01T01:00 01-01T23:00 01-02T00:00
+        cron(0 22-2/2 * * ? *)  | UTC           | 2027-01-01T00:00 | !invalid
         cron(0 9 L-2 * ? *)     | UTC           | 2027-01-01T00:00 | !invalid
         0 0 9 * * *             | UTC           | 2027-01-01T00:00 | !five fields
         * * * * *               | Mars/Olympus  | 2027-01-01T00:00 | !is unknown";
