@@ -37,7 +37,10 @@ const NAME_BYTES_MAX: usize = 256;
 /// The first row with a word of a refused action's name says what to use instead.
 const ADVICE: [(&[&str], &str); 6] = [
     (&["EventBus"], "The bus NAME is the topic events.NAME. Use `polylog topic`."),
-    (&["Rule", "Targets", "EventPattern"], "A rule with its targets is a trigger. Use `polylog trigger`."),
+    (
+        &["Rule", "Targets", "EventPattern"],
+        "A rule with its targets is a trigger. Use `polylog trigger`, or `polylog schedule`.",
+    ),
     (&["ApiDestination", "Connection"], "An API destination is a webhook. Use `polylog webhook`."),
     (&["Archive", "Replay"], "A topic keeps its events for its retention. Use `polylog trigger replay`."),
     (&["Permission"], "Polylog's own permissions decide. Use `polylog permission`."),

@@ -206,7 +206,9 @@ impl Admin {
     fn seal_inbound_secret(&self, provider: Provider, given: Option<String>) -> Result<(Sealed, Option<String>)> {
         let is_made = given.is_none();
         if is_made && provider == Provider::Stripe {
-            return Err(AdminError::invalid("Stripe makes its own secrets, so give the endpoint's signing secret"));
+            return Err(AdminError::invalid(
+                "Stripe makes its own secrets, so give the endpoint's signing secret (the CLI's --own-secret)",
+            ));
         }
         let secret = given.unwrap_or_else(|| self.new_signing_secret());
         provider.check_secret(&secret).map_err(AdminError::invalid)?;
