@@ -219,6 +219,47 @@ impl Member {
     }
 }
 
+/// Everything that a member sees in a short life under these configs.
+fn life(configs: &[(&str, &str)]) -> String {
+    let [mut a] = group(1, 1, configs);
+    a.produce(&["v"; 150]);
+    let mut seen = vec![a.beat(1, None).heartbeat_interval_ms.to_string(), a.fetch(&[])];
+    seen.push(a.acknowledge(&[(0, 0, &[RENEW])]).to_string());
+    seen.extend([RELEASE, RELEASE, REJECT].map(|verdict| a.fetch(&[(0, 0, &[verdict])])));
+    seen.extend(a.dead_letters());
+    a.client.advance_ms(LOCK_MS);
+    seen.push(a.fetch(&[]));
+    a.client.advance_ms(20_000);
+    // The test shard runs its timers after a request.
+    a.describe();
+    seen.push(a.describe().members.len().to_string());
+    seen.join(", ")
+}
+
+#[test]
+fn a_group_config_changes_a_members_life_exactly_if_its_table_says_so() {
+    let usual = life(&[]);
+    for definition in crate::config::group::TABLE {
+        let value = match definition.name {
+            // `a_groups_configs_act_and_outlast_a_restart` proves these three.
+            "consumer.assignment.interval.ms" | "consumer.heartbeat.interval.ms" | "consumer.session.timeout.ms" => {
+                continue;
+            }
+            // The conformance case `changed_isolation` proves this one, with a real transaction.
+            "share.isolation.level" => continue,
+            "errors.deadletterqueue.topic.name" => "dead",
+            "share.auto.offset.reset" => "latest",
+            "share.delivery.count.limit" | "streams.num.standby.replicas" => "2",
+            "share.partition.max.record.locks" => "100",
+            name if name.ends_with("heartbeat.interval.ms") => "7000",
+            name if name.ends_with("session.timeout.ms") => "60000",
+            _ => super::support::other_value(definition),
+        };
+        let changed = life(&[(definition.name, value)]);
+        assert_eq!(changed != usual, definition.is_implemented(), "{}={value}: {changed}", definition.name);
+    }
+}
+
 #[test]
 fn members_share_the_records_of_one_partition_and_settle_each_record_on_its_own() {
     let [mut a, mut b] = group(1, 1, &[]);

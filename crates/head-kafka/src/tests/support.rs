@@ -21,7 +21,7 @@ fn behaviour(config: &TopicConfig) -> String {
 }
 
 /// A valid value that is not the default.
-fn other_value(definition: &Definition) -> &'static str {
+pub(super) fn other_value(definition: &Definition) -> &'static str {
     let candidates = match definition.kind {
         Kind::OneOf(words) | Kind::ListOf(words) => words,
         _ => &["true", "false", "7", "0.25", "2000000", "1:1"],
