@@ -10,7 +10,7 @@ import os
 import subprocess
 
 from broker import Broker
-from case import Case, Skip, equal, expect
+from case import Case, equal, expect
 
 NAME = "polylog"
 RUN_S_MAX = 60
@@ -156,8 +156,7 @@ def cases(shared):
     for run in ALL:
 
         def one(run=run):
-            if not isinstance(shared.broker(), Broker):
-                raise Skip("the administrative commands need Polylog's HTTP API")
             run(Commands(shared.broker()), f"command_line.{run.__name__}")
 
-        yield Case(f"kafka/command line/{run.__name__}", NAME, version, run.__doc__.rstrip("."), one)
+        # The administrative commands need Polylog's HTTP API.
+        yield Case(f"kafka/command line/{run.__name__}", NAME, version, run.__doc__.rstrip("."), one, peer=False)
