@@ -389,7 +389,7 @@ fn a_topics_reader_is_audited_and_cannot_discard_and_force_undoes_a_discard() {
     assert_eq!((run(&broker, "redrive", &forced), returned_keys(&broker)), (json!({ "sent": 1 }), vec![json!("0")]));
 }
 
-/// Gives the broker a batch that no reader can decompress, as versions before 0.3.0 accepted it from a producer.
+/// Kills the broker, and leaves it a batch that no reader can decompress, as versions before 0.3.0 accepted it.
 ///
 /// Adding CRC-32C's own polynomial to the gzip header changes neither the batch's checksum nor that of its frame.
 fn damage_gzip_in_wal(broker: &mut Broker) {
@@ -408,7 +408,6 @@ fn damage_gzip_in_wal(broker: &mut Broker) {
         }
     }
     assert_eq!(damaged_count, 1);
-    broker.node = Node::start(&broker.dir.data());
 }
 
 #[test]
@@ -417,6 +416,9 @@ fn a_redrive_inflates_little_at_once_and_passes_an_unreadable_batch() {
     lose(&broker, 0..1, 1, None);
     lose(&broker, 1..2, 1 << 10, Some(Compression::Gzip));
     damage_gzip_in_wal(&mut broker);
+    // glibc keeps up to 8 MiB of freed buffers in the arena of each thread that happens to run a step of the job.
+    // With one arena, the growth shows what the job holds at once.
+    broker.node = Node::start_with(&broker.dir.data(), &[("MALLOC_ARENA_MAX", "1")]);
     (2..26).for_each(|key| lose(&broker, key..key + 1, 4 << 20, Some(Compression::Lz4)));
     lose(&broker, 26..27, 1, None);
     let (outcomes, grown_bytes) = broker.growth(|| run(&broker, "redrive", &lost()));
