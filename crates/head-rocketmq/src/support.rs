@@ -179,8 +179,7 @@ pub static ROWS: &[(Subject, &str, Support)] = &[
         Implemented("Set for new topics by the node's rocketmq.retention_ms, seven days by default. For an existing \
                      topic, run updateTopic -a +reserve.time=HOURS.")),
     (Broker, "filterServerNums", Harmless("RocketMQ 5 has no filter servers either. SQL92 filters work.")),
-    (Broker, "brokerClusterName=DefaultCluster brokerName=broker-a",
-        Refused("The broker is always broker-a in DefaultCluster.")),
+    (Broker, "brokerClusterName brokerName", Refused("The broker is always broker-a in DefaultCluster.")),
     (Broker, "bindAddress brokerIP1 listenPort namesrvAddr",
         Refused("Set the node's rocketmq.bind and rocketmq.advertise. One port is name server and broker.")),
     (Broker, "storePathCommitLog storePathRootDir", Refused("Set the node's data_dir.")),
