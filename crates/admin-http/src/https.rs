@@ -24,7 +24,8 @@ impl Listener for HttpsListener {
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         let (mut stream, peer) = self.listener.accept().await;
         stream.client.is_tls = true;
-        (TlsStream::new(&self.offer, stream), peer)
+        let certificate = stream.client.certificate.clone();
+        (TlsStream::new(&self.offer, stream, certificate), peer)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -41,6 +41,7 @@ pub struct Client {
     pub peer: SocketAddr,
     /// This node ends the connection's TLS.
     pub is_tls: bool,
+    pub certificate: node::net::tls_stream::ClientSubject,
     /// The protocol's listener that has passed the connection on.
     pub endpoint: Option<Arc<Endpoint>>,
     pub connection: Arc<Connection>,
@@ -132,6 +133,7 @@ impl Listener for BoundedListener {
         let client = Client {
             peer,
             is_tls: false,
+            certificate: Arc::default(),
             endpoint,
             connection,
             buffers: Shared::new(self.memory.open(peer.ip(), "http").charge()),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finds the caller of an HTTP request from its `Authorization` header.
+//! Finds the caller of an HTTP request from its `Authorization` header, or else from its client certificate.
 //!
 //! A request without the header never acts as `guest`, because any web page can make a browser send such a request.
 //! Must not know: rights, or how a secret is verified. Source: RFC 7617 (Basic), RFC 6750 (Bearer).
@@ -13,9 +13,10 @@ use contract::users::GUEST;
 use kernel::telemetry::refusal::Requester;
 use model::base64;
 use node::Node;
+use node::access::authentication::{self, Attempt, Verified};
 use node::access::failures::LoginFailure;
-use node::access::login_queue::Overloaded;
-use node::access::{grants, password_check};
+use node::access::{certificates, grants};
+use node::net::certificate::Subject;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError, ErrorKind};
 use secrets::passwords;
@@ -23,42 +24,53 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 /// # Errors
-/// `Unauthenticated` for missing or wrong credentials, `Unavailable` while too many password checks wait.
+/// `Unauthenticated` for missing or wrong credentials, `Unavailable` while nobody can judge them.
 pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Result<Admin, AdminError> {
     let Some(header) = head.headers.get(header::AUTHORIZATION) else {
-        return Err(AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password"));
+        let missing = || AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password");
+        return of_certificate(node, host, head, certificate(node, head).ok_or_else(missing)?);
     };
     let (scheme, secret) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
-    let mut claimed = None;
-    let user = match (scheme.to_ascii_lowercase().as_str(), secret.trim()) {
+    let login = match (scheme.to_ascii_lowercase().as_str(), secret.trim()) {
         ("bearer", token) if passwords::is_same(token.as_bytes(), node.logins.operator_token.as_bytes()) => {
             return Ok(Admin::operator(host, peer(head)));
         }
         _ if let Err(reason) = node.check_logins(peer(head), "http") => return Err(AdminError::unavailable(reason)),
         ("bearer", token) if let Some(admin) = of_sql(node, &host, token, peer(head)) => return Ok(admin),
-        ("bearer", token) => Ok(bearer(node, head, token)),
-        ("basic", encoded) => {
-            let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-            match login.split_once(':') {
-                Some((user, password)) => basic(node, head, claimed.insert(user.to_owned()), password).await,
-                None => Ok(None),
-            }
+        ("bearer", token) => verify(node, head, "", token).await?,
+        (scheme, encoded) => {
+            let pair = base64::read(encoded).filter(|_| scheme == "basic").and_then(|it| String::from_utf8(it).ok());
+            let (user, password) = pair.as_deref().and_then(|pair| pair.split_once(':')).unwrap_or_default();
+            verify(node, head, user, password).await?
         }
-        _ => Ok(None),
     };
-    let requester =
-        Requester { user: claimed.as_deref(), vhost: None, address: Some(peer(head)), protocol: Some("http") };
-    match user {
-        Ok(Some(user)) => Ok(Admin::new(host, user, peer(head))),
-        Ok(None) => {
-            LoginFailure::Wrong.report(requester);
-            Err(AdminError::new(ErrorKind::Unauthenticated, "Login failed"))
+    let Verified { user, entitlements, .. } = login.ok_or_else(failed)?;
+    Ok(Admin::new(host, user, peer(head)).entitled(entitlements))
+}
+
+/// The client's certificate, if the operator lets a certificate log in.
+pub fn certificate<'a>(node: &Node, head: &'a Parts) -> Option<&'a Subject> {
+    let client =
+        head.extensions.get::<ConnectInfo<Client>>().filter(|_| !node.logins.https.mapping_rules.is_empty())?;
+    client.0.certificate.get()?.as_ref()
+}
+
+fn of_certificate(node: &Node, host: Arc<dyn Host>, head: &Parts, subject: &Subject) -> Result<Admin, AdminError> {
+    node.check_logins(peer(head), "http").map_err(AdminError::unavailable)?;
+    let failure = match certificates::identify(node, &node.catalog.load().access, &node.logins.https, subject) {
+        Ok((user, entitlements)) if node.logins.admits(&user, trusted_peer(head)) => {
+            return Ok(Admin::new(host, user, peer(head)).entitled(entitlements));
         }
-        Err(Overloaded) => {
-            LoginFailure::Overloaded.report(requester);
-            Err(AdminError::unavailable("too many logins are waiting; try again later"))
-        }
-    }
+        Ok(_) => LoginFailure::Wrong,
+        Err(failure) => failure,
+    };
+    let user = Some(&*subject.distinguished_name);
+    failure.report(Requester { user, vhost: None, address: Some(peer(head)), protocol: Some("http") });
+    Err(failed())
+}
+
+fn failed() -> AdminError {
+    AdminError::new(ErrorKind::Unauthenticated, "Login failed")
 }
 
 /// Returns the holder of a SQL grant or of the worker's token.
@@ -84,16 +96,33 @@ pub fn trusted_peer(head: &Parts) -> IpAddr {
     if is_remote { Ipv4Addr::UNSPECIFIED.into() } else { peer(head) }
 }
 
-fn bearer(node: &Node, head: &Parts, token: &str) -> Option<Arc<str>> {
-    let (user, _) = node.logins.check_token(&node.catalog.load().access, token, node.clock.now().wall_ms)?;
-    node.logins.admits(&user, trusted_peer(head)).then_some(user)
+/// Verifies a password, a key or a token, and logs a failure. `None` means that the secret is wrong.
+///
+/// # Errors
+/// `Unavailable` while nobody can judge the secret.
+pub async fn verify(node: &Arc<Node>, head: &Parts, user: &str, secret: &str) -> Result<Option<Verified>, AdminError> {
+    let attempt = Attempt::new(user, secret, peer(head), "http");
+    judged(verify_quietly(node, head, &attempt).await.inspect_err(|failure| attempt.report(failure)))
 }
 
-pub async fn basic(node: &Arc<Node>, head: &Parts, user: &str, password: &str) -> Result<Option<Arc<str>>, Overloaded> {
+pub async fn verify_quietly(node: &Arc<Node>, head: &Parts, attempt: &Attempt) -> Result<Verified, LoginFailure> {
+    let admits = |user: &str| node.logins.admits(user, trusted_peer(head));
     // Every web page knows this password, wherever `guest` may log in from.
-    let may_be_page = (user, password) == (GUEST, GUEST) && guard::may_be_rebound(&head.headers);
-    let is_right = !may_be_page
-        && node.logins.admits(user, trusted_peer(head))
-        && password_check::check(node, peer(head), user, password.as_bytes()).await?;
-    Ok(is_right.then(|| user.into()))
+    let may_be_page = *attempt.user == *GUEST && attempt.secret.0 == GUEST && guard::may_be_rebound(&head.headers);
+    if may_be_page || !admits(&attempt.user) {
+        return Err(LoginFailure::Wrong);
+    }
+    let login = authentication::verify_quietly(node, attempt).await?;
+    if admits(&login.user) { Ok(login) } else { Err(LoginFailure::Wrong) }
+}
+
+/// Tells a wrong secret from a secret that nobody has judged. Only the log has the details.
+pub fn judged(outcome: Result<Verified, LoginFailure>) -> Result<Option<Verified>, AdminError> {
+    match outcome {
+        Err(LoginFailure::Overloaded) => Err(AdminError::unavailable("too many logins are waiting; try again later")),
+        Err(failure) if failure.is_temporary() => {
+            Err(AdminError::unavailable("the service that checks this login does not answer; try again later"))
+        }
+        outcome => Ok(outcome.ok()),
+    }
 }

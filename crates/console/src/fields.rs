@@ -27,7 +27,7 @@ impl Fields {
         self.find(name).unwrap_or_default()
     }
 
-    pub(crate) fn find(&self, name: &str) -> Option<&str> {
+    pub fn find(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 }

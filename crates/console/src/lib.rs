@@ -30,7 +30,7 @@ mod parts;
 mod view;
 
 pub use fields::Fields;
-pub use pages::login::{LoginProblem, enter_page, failure_page, login_page};
+pub use pages::login::{LoginOffers, LoginProblem, enter_page, failure_page, login_page, terminal_page};
 pub use parts::assets::asset;
 pub use view::{Backend, Outcome, ROOT, Request, Visit};
 pub use words::Look;

@@ -30,6 +30,9 @@ use model::{ConnectionId, NamespaceId};
 use std::fmt;
 use std::sync::Arc;
 
+pub const USER_TOKEN_PREFIX: &str = "plt.";
+pub const SESSION_TOKEN_PREFIX: &str = "plo.";
+
 /// A request from a session to its driver.
 ///
 /// A namespace of `None` lets the node choose: by a login name `NAMESPACE:USER`, else by listener, else by user.
@@ -62,7 +65,7 @@ pub enum Proof {
     ///
     /// The verdict comes at once, and [`Refusal::Credentials`] means that the listener requires credentials.
     Absent,
-    /// The user's password, or the secret of one of the user's access keys.
+    /// The user's password, the secret of one of the user's access keys, or a token. A token names its own user.
     Password { user: Arc<str>, password: Secret },
     /// An HMAC-SHA1 under the secret of one of the user's access keys. The check is cheap enough for every request.
     Signature {
@@ -73,6 +76,8 @@ pub enum Proof {
         or_signed: Vec<Secret>,
         /// The 20 raw bytes.
         signature: Secret,
+        /// Counts as the password of an external user, who has no access key.
+        session_token: Option<Secret>,
     },
     /// AWS's Signature Version 4 under the secret of one of the user's access keys.
     ///
@@ -98,6 +103,8 @@ pub struct SigV4 {
     pub signature: Secret,
     /// The SDK's unique name for this transmission. Equal requests of one second differ only here.
     pub attempt: Option<Vec<u8>>,
+    /// Counts as the password of an external user, who has no access key.
+    pub session_token: Option<Secret>,
 }
 
 /// The SASL mechanisms that the node implements.
@@ -146,7 +153,7 @@ pub enum DriverReply {
     /// The login succeeded. `message` is the mechanism's last message to the client, and may be empty.
     LoggedIn {
         message: Secret,
-        /// The wall-clock time at which a bearer token expires. The head must then demand a new login, or close.
+        /// The wall-clock time at which a bearer token expires. Without a new login, [`Revocation::Expired`] follows.
         expires_at_ms: Option<u64>,
     },
     /// The session may submit commands with this context.
@@ -186,8 +193,20 @@ pub enum Refusal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revocation {
     UserDeleted,
-    /// The grant or the namespace was deleted.
+    /// The grant or the namespace was deleted, or the external back end no longer confirms the login.
     AccessWithdrawn,
+    /// The token of the login has expired.
+    Expired,
+}
+
+/// True if the bytes have the form of a provider's token, of `polylog user token` or of `polylog login`.
+pub fn is_token(secret: &[u8]) -> bool {
+    is_jwt(secret) || [USER_TOKEN_PREFIX, SESSION_TOKEN_PREFIX].iter().any(|it| secret.starts_with(it.as_bytes()))
+}
+
+/// True if the bytes have the form of a signed JSON Web Token, whose header begins with `{"`.
+pub fn is_jwt(secret: &[u8]) -> bool {
+    secret.starts_with(b"eyJ") && secret.iter().filter(|byte| **byte == b'.').count() == 2
 }
 
 /// The context before any login: a nameless user without rights. The registry refuses that name.

@@ -199,7 +199,7 @@ impl From<login::Refusal> for Refusal {
 impl From<login::Revocation> for Refusal {
     fn from(why: login::Revocation) -> Refusal {
         match why {
-            login::Revocation::UserDeleted => login::Refusal::Credentials.into(),
+            login::Revocation::UserDeleted | login::Revocation::Expired => login::Refusal::Credentials.into(),
             login::Revocation::AccessWithdrawn => login::Refusal::NoAccess.into(),
         }
     }

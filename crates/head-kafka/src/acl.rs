@@ -41,8 +41,9 @@ fn resource_type(kind: Kind) -> i8 {
     }
 }
 
-fn operation(action: Action) -> i8 {
-    match action {
+/// `None` for an action that Kafka lacks.
+fn operation(action: Action) -> Option<i8> {
+    Some(match action {
         Action::Read => 3,
         Action::Write => 4,
         Action::Create => 5,
@@ -53,7 +54,8 @@ fn operation(action: Action) -> i8 {
         Action::DescribeSettings => 10,
         Action::AlterSettings => 11,
         Action::InitProducer => 12,
-    }
+        Action::Browse => return None,
+    })
 }
 
 fn permission_type(verdict: AuthDecision) -> i8 {
@@ -82,7 +84,10 @@ pub fn cluster_operations(who: &Ctx) -> i32 {
 
 fn operations(who: &Ctx, resource: Resource<'_>, own: &[Action]) -> i32 {
     let actions = own.iter().chain(&[Action::Describe, Action::DescribeSettings, Action::AlterSettings]);
-    actions.filter(|action| who.allows(resource, **action)).fold(0, |bits, action| bits | 1 << operation(*action))
+    actions
+        .filter(|action| who.allows(resource, **action))
+        .filter_map(|action| operation(*action))
+        .fold(0, |bits, code| bits | 1 << code)
 }
 
 /// Checks the client's right to read or to change ACLs.
@@ -117,7 +122,7 @@ pub fn rule(acl: &AclBinding) -> Result<Rule, Refusal> {
         Some(WILDCARD) => EVERYONE,
         Some(name) => name,
     };
-    let action = Action::ALL.into_iter().find(|action| operation(*action) == acl.operation);
+    let action = Action::ALL.into_iter().find(|action| operation(*action) == Some(acl.operation));
     if action.is_none() && acl.operation != ALL_OPERATIONS {
         return Err(invalid("This broker has no such operation."));
     }
@@ -153,7 +158,7 @@ fn binding(rule: &Rule) -> Option<AclBinding> {
         pattern_type,
         principal: Text::from(format!("User:{user}")),
         host: Text::from(rule.source.as_ref().map_or(WILDCARD, |source| source.as_str())),
-        operation: rule.action.map_or(ALL_OPERATIONS, operation),
+        operation: rule.action.map_or(Some(ALL_OPERATIONS), operation)?,
         permission_type: permission_type(rule.verdict),
     })
 }

@@ -69,8 +69,8 @@ impl TopicKey {
     /// Looks up the topic by name or id, for reading.
     pub fn find<'a>(&self, catalog: &'a Catalog, who: &Ctx) -> Result<&'a Arc<Topic>, ErrorCode> {
         match self {
-            TopicKey::Name(name) => topic_named(catalog, who, name, Action::Read),
-            TopicKey::Id(id) => topic_with_id(catalog, who, *id, Action::Read),
+            TopicKey::Name(name) => topic_named(catalog, who, name, Action::Browse),
+            TopicKey::Id(id) => topic_with_id(catalog, who, *id, Action::Browse),
         }
     }
 }

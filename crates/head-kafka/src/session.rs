@@ -180,6 +180,8 @@ impl contract::Session for Session {
             Event::Certificate(_) => self.login.is_unauthenticated = false,
             Event::DriverReply(verdict) => self.handle_driver_reply(now, catalog, verdict),
             Event::Access(Ok(ctx)) => self.ctx = ctx,
+            // KIP-368: an idle client logs in again only before its next request. Any other request ends the session.
+            Event::Access(Err(login::Revocation::Expired)) => {}
             Event::Access(Err(_)) => {
                 // A waiting fetch must not read on while the connection closes.
                 self.ctx = Arc::new(Ctx { namespace: self.ctx.namespace, ..login::nobody(self.ctx.connection) });

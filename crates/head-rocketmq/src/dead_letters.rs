@@ -91,6 +91,7 @@ impl Broker {
             Err(Error::NoTopic(_)) => return Ok(Resent::default()),
             read => read?,
         };
+        self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?;
         let resent = self.copy_back(group, letters.into_iter().map(|letter| letter.message).collect()).await?;
         self.pass_dead_letters(group, pulled.next).await?;
         Ok(Resent {
@@ -100,9 +101,11 @@ impl Broker {
         })
     }
 
-    /// Reads dead letters from `offset` on. Needs the rights of [`Broker::resend`].
+    /// Reads dead letters from `offset` on. Needs the rights of [`Broker::resend`], or the right to browse them.
     pub async fn read_letters(&self, group: &str, offset: u64, count_max: u32) -> Result<(Vec<Letter>, Pulled), Error> {
-        let mut topic = self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?;
+        let name = &format!("{DEAD_LETTER_PREFIX}{group}");
+        let only_browses = self.ctx.allows_topic(name, Action::Browse) && !self.ctx.allows_topic(name, Action::Read);
+        let mut topic = if only_browses { self.topic(name, Action::Browse)? } else { self.leased_topic(group, name)? };
         // The offset moves past every letter, so a hidden letter must refuse the call.
         let requester = topic.requester.take();
         let topic = &topic;
@@ -128,6 +131,7 @@ impl Broker {
     ///
     /// Each destination takes all of its letters or none. `sent` gets their offsets, also if a later destination fails.
     pub async fn redrive(&self, group: &str, letters: Vec<Letter>, sent: &mut Vec<u64>) -> Result<(), Error> {
+        self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}"))?;
         let mut batches = BTreeMap::<Destination, (Vec<u64>, Vec<Message>)>::new();
         for mut letter in letters {
             let Some(destination) = self.destination(group, &letter.message) else { continue };

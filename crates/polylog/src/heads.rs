@@ -53,6 +53,10 @@ pub const HEADS: Heads = Heads(
 
 /// The protocol through which SQL workers read and write records.
 pub const SQL_LINK: &str = "kafka";
+/// The protocol whose original broker names a certificate by its distinguished name.
+pub const WITH_DISTINGUISHED_NAMES: &str = "kafka";
+/// The protocol whose clients create no object that acts with its owner's rights.
+pub const WITHOUT_OWNED_OBJECTS: &str = "mqtt";
 
 /// The way of the node's own SQL worker to its private listeners. The node forwards to the owners of partitions.
 pub fn private_addresses(link: SocketAddr, http: SocketAddr) -> Addresses {

@@ -16,7 +16,7 @@ use crate::fingerprint_file::StoredFingerprint;
 use crate::passwords::is_same;
 use crate::private_file;
 use crate::random;
-use contract::login::{Secret, SigV4};
+use contract::login::{Secret, SigV4, USER_TOKEN_PREFIX as TOKEN_PREFIX};
 use contract::users::{ACCESS_KEY, TOKEN};
 use kernel::auth::entries::UserDefinition;
 use model::base64;
@@ -30,7 +30,6 @@ use std::sync::Arc;
 
 /// The default name of the master key's file in the data directory.
 pub const MASTER_KEY_FILE: &str = "master.key";
-const TOKEN_PREFIX: &str = "plt.";
 /// Keeps the purposes of sealed texts apart from the names of users.
 const SEALED: &str = "\0sealed\0";
 const NAME_BYTES_MAX: usize = 64;
@@ -341,6 +340,7 @@ mod tests {
             signed: "text".into(),
             signature: Secret(base64::read("MfaakNvy9eLbQ7qVIh/MwhGZu0apUcXaqxRqE8+CYCY=").unwrap().into()),
             attempt: None,
+            session_token: None,
         };
         assert!(keyring.has_signed_v4("ann", &account, &right));
         assert!(!keyring.has_signed_v4("bob", &account, &right));

@@ -234,6 +234,11 @@ fn scram_algorithms(mechanism: Mechanism) -> Option<(hmac::Algorithm, pbkdf2::Al
     }
 }
 
+/// The challenge of a verifier. Source: RFC 7636, method `S256`.
+pub fn challenge(verifier: &str) -> String {
+    base64::write_id(&Sha256::digest(verifier))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

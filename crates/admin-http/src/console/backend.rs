@@ -20,12 +20,12 @@ pub struct Endpoints<'a> {
     pub table: &'a [&'static Endpoint],
     pub host: &'a Arc<dyn Host>,
     pub head: &'a Parts,
-    pub user: &'a Arc<str>,
+    pub login: &'a super::cookie::Login,
 }
 
 impl Endpoints<'_> {
     pub fn admin(&self) -> Admin {
-        Pages::on_connection(Admin::new(self.host.clone(), self.user.clone(), crate::login::peer(self.head)), self.head)
+        Pages::on_connection(self.login.admin(self.host, crate::login::peer(self.head)), self.head)
     }
 
     fn find(&self, id: &str) -> Option<(&Endpoint, Right)> {

@@ -7,11 +7,16 @@
 //! Owns: the cookie's text, and the token of forms. Must not know: HTTP, pages, rights.
 
 use contract::users;
+use kernel::auth::Entitlements;
 use kernel::auth::entries::UserDefinition;
 use model::base64;
 use node::Node;
+use node::access::sessions::{self, SessionLogin};
+use ops::admin::host::Host;
 use ops::admin::logouts::LoginId;
+use ops::admin::{Admin, Result};
 use secrets::{passwords, random};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The purpose of a signed text. A signature for one purpose serves no other purpose.
@@ -42,6 +47,8 @@ impl Proof {
 
 pub struct Login {
     pub user: Arc<str>,
+    /// Only an external user has entitlements, and a cookie of `node::access::sessions`.
+    entitlements: Option<Entitlements>,
     id: String,
     expires_at_ms: u64,
 }
@@ -60,7 +67,8 @@ impl Login {
         let (claim, given) = text.rsplit_once('.')?;
         let [user, id, expiry] = claim.splitn(3, '.').collect::<Vec<_>>()[..] else { return None };
         let user = String::from_utf8(base64::read_id(user)?).ok()?;
-        let login = Login { user: user.into(), id: id.to_owned(), expires_at_ms: expiry.parse().ok()? };
+        let login =
+            Login { user: user.into(), entitlements: None, id: id.to_owned(), expires_at_ms: expiry.parse().ok()? };
         let account = node.catalog.load().access.user(&login.user).cloned();
         // An unknown user costs a signature too, so timing reveals no names.
         let wanted = signature(node, proof, claim, account.as_deref().unwrap_or(&UserDefinition::default()));
@@ -70,7 +78,30 @@ impl Login {
         is_valid.then_some(login)
     }
 
-    pub fn id(&self) -> LoginId<'_> {
+    /// Like [`Login::verify`], for every kind of cookie.
+    pub fn of_cookie(node: &Node, cookie: &str) -> Option<Login> {
+        let Some(SessionLogin { id, verified }) = sessions::verify_cookie(node, cookie) else {
+            return [Proof::Password, Proof::SpentCode]
+                .into_iter()
+                .find_map(|proof| Login::verify(node, proof, cookie));
+        };
+        let expires_at_ms = verified.validity.expires_at_ms()?;
+        Some(Login { user: verified.user, entitlements: verified.entitlements, id, expires_at_ms })
+    }
+
+    pub fn admin(&self, host: &Arc<dyn Host>, address: IpAddr) -> Admin {
+        Admin::new(host.clone(), self.user.clone(), address).entitled(self.entitlements.clone())
+    }
+
+    /// Ends the login on every node.
+    pub async fn end(&self, node: &Arc<Node>, admin: &Admin) -> Result<()> {
+        match self.entitlements {
+            Some(_) => sessions::end(node, &self.user, &self.id).await,
+            None => admin.end_login(self.id()).await,
+        }
+    }
+
+    fn id(&self) -> LoginId<'_> {
         LoginId { expires_at_ms: self.expires_at_ms, id: &self.id }
     }
 

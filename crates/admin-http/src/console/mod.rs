@@ -4,11 +4,12 @@
 //! Owns: logging in and out, the check of a form's token, cookies, and the headers that confine a page.
 //! Must not know: the contents of a page.
 //!
-//! Invariants: GET changes nothing. A redirect stays below `/console`. No answer asks for HTTP authentication, because
-//! a browser would open its own dialog.
+//! Invariants: except for single sign-on, GET changes nothing and a redirect stays below `/console`. No answer asks for
+//! HTTP authentication, because a browser would open its own dialog.
 
 mod backend;
 mod cookie;
+mod single_sign_on;
 
 use crate::answer::Refused;
 use crate::listener::Client;
@@ -19,17 +20,19 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::response::{AppendHeaders, Html, IntoResponse, Redirect, Response};
 use axum::routing::any;
 use backend::Endpoints;
-use console::{Fields, LoginProblem, Look, Outcome, ROOT, Visit};
+use console::{Fields, LoginOffers, LoginProblem, Look, Outcome, ROOT, Visit};
 use contract::users::GUEST;
 use cookie::{Login, Proof};
 use kernel::auth::entries::UserDefinition;
 use kernel::telemetry::refusal::Requester;
 use node::Node;
+use node::access::authentication::{Attempt, Validity, Verified};
 use node::access::failures::LoginFailure;
+use node::access::sessions;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError, ErrorKind, Result, Right};
 use ops::text::query;
@@ -77,7 +80,8 @@ pub fn owns(path: &str) -> bool {
 }
 
 pub fn is_login(request: &Request) -> bool {
-    request.method() == Method::POST && matches!(request.uri().path(), LOGIN | ENTER)
+    let path = request.uri().path();
+    path == single_sign_on::CALLBACK || (request.method() == Method::POST && matches!(path, LOGIN | ENTER))
 }
 
 /// Returns the path of a login address. Opening the path spends nothing, so a link preview cannot use the code up.
@@ -124,16 +128,20 @@ impl HttpExchange<'_> {
             let given = if is_post { open_form(body).await? } else { query };
             return self.enter(node, host, given.get("code")).await;
         }
+        if path == single_sign_on::START {
+            return self.start_sign_on(node, &query).await;
+        }
+        if path == single_sign_on::CALLBACK {
+            return self.finish_sign_on(node, host, &query).await;
+        }
         let name = self.cookie_name();
-        let verify =
-            |cookie| [Proof::Password, Proof::SpentCode].into_iter().find_map(|it| Login::verify(node, it, cookie));
-        let login = cookies(head, &name).find_map(verify);
-        let Some(login) = login.filter(|login| self.may_enter(node, host, &login.user)) else {
+        let login = cookies(head, &name).find_map(|cookie| Login::of_cookie(node, cookie));
+        let Some(login) = login.filter(|login| self.may_enter(node, &login.admin(host, login::peer(head)))) else {
             let here = head.uri.path_and_query().map_or(ROOT, |here| here.as_str());
             let after = if is_post { "&after=form" } else { "" };
             return Ok(Redirect::to(&format!("{LOGIN}?next={}{after}", query::encoded(here))).into_response());
         };
-        let backend = Endpoints { pages, table, host, head, user: &login.user };
+        let backend = Endpoints { pages, table, host, head, login: &login };
         let admin = backend.admin();
         let token = login.form_token(node);
         // The bytes keep their charge until the answer is ready.
@@ -144,7 +152,7 @@ impl HttpExchange<'_> {
         }
         if is_post && path == "/console/logout" {
             // The browser forgets the cookie even while the cluster can store nothing.
-            let ended = admin.end_login(login.id()).await;
+            let ended = login.end(node, &admin).await;
             let next = if ended.is_ok() { LOGIN.to_owned() } else { format!("{LOGIN}?after=unstored-logout") };
             return Ok(self.redirect_with(&next, &name, "", 0));
         }
@@ -176,23 +184,46 @@ impl HttpExchange<'_> {
         let password = form.get("password");
         let peer = login::peer(self.head);
         node.check_logins(peer, "http").map_err(AdminError::unavailable)?;
-        let account = || node.catalog.load().access.user(user).cloned();
-        // A cookie would outlive the revocation of an access key, so only the password counts here.
-        let is_key = account().is_some_and(|it| node.logins.keyring.is_access_key(user, &it, password.as_bytes()));
-        let requester = Requester { user: Some(user), vhost: None, address: Some(peer), protocol: Some("http") };
-        let Ok(checked) = login::basic(node, self.head, user, password).await else {
-            LoginFailure::Overloaded.report(requester);
-            return Err(AdminError::unavailable("too many logins are waiting; try again later"));
+        let login = match login::verify(node, self.head, user, password).await? {
+            Some(login @ Verified { validity: Validity::Password, .. }) => login,
+            Some(login) if login.user.starts_with(kernel::auth::entitlements::BACKEND_PREFIX) => login,
+            // A cookie would outlive the revocation of a key or a token, so only a password counts here.
+            other => {
+                if other.is_some() {
+                    Attempt::new(user, "", peer, "http").report(&LoginFailure::Wrong);
+                }
+                return Ok(self.login_page(node, form, Some(LoginProblem::Wrong)).await);
+            }
         };
-        let Some(user) = checked.filter(|user| !is_key && self.admits(node, user)) else {
-            LoginFailure::Wrong.report(requester);
-            return Ok(self.login_page(node, form, Some(LoginProblem::Wrong)).await);
-        };
-        if !self.may_enter(node, host, &user) {
+        if !self.may_enter(node, &self.admin_of(host, &login)) {
             return Ok(self.login_page(node, form, Some(LoginProblem::NoTag)).await);
         }
-        node::access::grants::await_upgrade(node, &user).await;
-        self.begin_login(node, Proof::Password, &user, form.get("next"))
+        if login.entitlements.is_some() {
+            return self.begin_session(node, &login, Some(password), form.get("next")).await;
+        }
+        node::access::grants::await_upgrade(node, user).await;
+        self.begin_login(node, Proof::Password, user, form.get("next"))
+    }
+
+    fn admin_of(&self, host: &Arc<dyn Host>, login: &Verified) -> Admin {
+        Admin::new(host.clone(), login.user.clone(), login::peer(self.head)).entitled(login.entitlements.clone())
+    }
+
+    /// Like [`HttpExchange::begin_login`], for an external user whose rights `secret` renews.
+    async fn begin_session(
+        &self,
+        node: &Arc<Node>,
+        login: &Verified,
+        secret: Option<&str>,
+        next: &str,
+    ) -> Result<Response> {
+        let cookie = sessions::begin(node, login, secret, login::peer(self.head), "").await?;
+        self.requester(Some(&login.user)).logged_in();
+        Ok(self.redirect_with(next, &self.cookie_name(), &cookie, sessions::LOGIN_LIFETIME_MS / 1000))
+    }
+
+    fn requester<'a>(&self, user: Option<&'a str>) -> Requester<'a> {
+        Requester { user, vhost: None, address: Some(login::peer(self.head)), protocol: Some("http") }
     }
 
     /// A GET shows the button that sends `code`, and a POST spends `code`.
@@ -200,19 +231,16 @@ impl HttpExchange<'_> {
         let peer = login::peer(self.head);
         let nothing = Fields::default();
         node.check_logins(peer, "http").map_err(AdminError::unavailable)?;
-        let Some(login) = Login::verify(node, Proof::Code, code).filter(|it| self.may_enter(node, host, &it.user))
+        let Some(login) =
+            Login::verify(node, Proof::Code, code).filter(|it| self.may_enter(node, &it.admin(host, peer)))
         else {
-            LoginFailure::Wrong.report(Requester {
-                address: Some(peer),
-                protocol: Some("http"),
-                ..Requester::default()
-            });
+            LoginFailure::Wrong.report(self.requester(None));
             return Ok(self.login_page(node, &nothing, Some(LoginProblem::Spent)).await);
         };
         if self.head.method != Method::POST {
             return Ok(Html(console::enter_page(self.look, &login.user, code)).into_response());
         }
-        match Admin::new(host.clone(), login.user.clone(), peer).end_login(login.id()).await {
+        match login.end(node, &login.admin(host, peer)).await {
             Ok(()) => self.begin_login(node, Proof::SpentCode, &login.user, ROOT),
             Err(error) if error.kind == ErrorKind::Conflict => {
                 Ok(self.login_page(node, &nothing, Some(LoginProblem::Spent)).await)
@@ -230,26 +258,24 @@ impl HttpExchange<'_> {
         let account = account.ok_or_else(|| AdminError::not_found("user", user))?;
         let lifetime_s = proof.cookie_lifetime_s();
         let cookie = Login::issue(node, proof, user, &account, node.clock.now().wall_ms + lifetime_s * 1000);
-        let address = Some(login::peer(self.head));
-        Requester { user: Some(user), vhost: None, address, protocol: Some("http") }.logged_in();
+        self.requester(Some(user)).logged_in();
         Ok(self.redirect_with(next, &self.cookie_name(), &cookie, lifetime_s))
     }
 
     async fn login_page(&self, node: &Arc<Node>, given: &Fields, problem: Option<LoginProblem>) -> Response {
         // The node caches a right password, and the queue of logins bounds the cost of a wrong one.
-        let names_guest = self.admits(node, GUEST)
-            && node.catalog.load().access.user(GUEST).is_some()
-            && login::basic(node, self.head, GUEST, GUEST).await.is_ok_and(|user| user.is_some());
+        let guest = Attempt::new(GUEST, GUEST, login::peer(self.head), "http");
+        let has_guest = node.catalog.load().access.user(GUEST).is_some();
+        let offers = LoginOffers {
+            guest: has_guest && login::verify_quietly(node, self.head, &guest).await.is_ok(),
+            single_sign_on: single_sign_on::provider(node).is_ok(),
+        };
         let status = if problem.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
-        (status, Html(console::login_page(self.look, given, names_guest, problem))).into_response()
+        (status, Html(console::login_page(self.look, given, offers, problem))).into_response()
     }
 
-    fn admits(&self, node: &Node, user: &str) -> bool {
-        node.logins.admits(user, login::trusted_peer(self.head))
-    }
-
-    fn may_enter(&self, node: &Node, host: &Arc<dyn Host>, user: &Arc<str>) -> bool {
-        self.admits(node, user) && Admin::new(host.clone(), user.clone(), login::peer(self.head)).has(Right::Manage)
+    fn may_enter(&self, node: &Node, admin: &Admin) -> bool {
+        node.logins.admits(admin.caller(), login::trusted_peer(self.head)) && admin.has(Right::Manage)
     }
 
     /// Browsers send a cookie to every port of a host, so the name tells clusters apart.
@@ -263,11 +289,20 @@ impl HttpExchange<'_> {
         let is_own = owns(next)
             && path.bytes().all(|byte| byte.is_ascii_lowercase() || b"/-".contains(&byte))
             && next.bytes().all(|byte| byte.is_ascii_graphic());
-        // Behind a proxy that ends the TLS, only the browser's `Origin` names the scheme.
-        let is_tls = self.head.extensions.get::<ConnectInfo<Client>>().is_some_and(|client| client.0.is_tls);
-        let secure = if is_tls || text(self.head, "origin").starts_with("https://") { "; Secure" } else { "" };
+        (self.cookie(name, value, lifetime_s), Redirect::to(if is_own { next } else { ROOT })).into_response()
+    }
+
+    fn cookie(&self, name: &str, value: &str, lifetime_s: u64) -> AppendHeaders<[(HeaderName, String); 1]> {
+        // Behind a proxy that ends the TLS, only the browser's `Origin` names the scheme. A redirect has no `Origin`.
+        let is_sign_on = self.head.uri.path().starts_with(single_sign_on::START);
+        let origin = if is_sign_on { &self.pages.about.public_url } else { text(self.head, "origin") };
+        let secure = if self.is_tls() || origin.starts_with("https://") { "; Secure" } else { "" };
         let cookie = format!("{name}={value}; Path={ROOT}; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}");
-        ([(header::SET_COOKIE, cookie)], Redirect::to(if is_own { next } else { ROOT })).into_response()
+        AppendHeaders([(header::SET_COOKIE, cookie)])
+    }
+
+    fn is_tls(&self) -> bool {
+        self.head.extensions.get::<ConnectInfo<Client>>().is_some_and(|client| client.0.is_tls)
     }
 }
 

@@ -24,16 +24,15 @@ use dialects::Dialects;
 use kernel::auth::Principal;
 use kernel::auth::entries::{Namespace, UserDefinition};
 use kernel::auth::registry::{Change, Changed};
-use kernel::telemetry::refusal::Requester;
 use kernel::{Catalog, Command, Ctx};
 use model::layout::Layout;
 use model::{ConnectionId, NamespaceId, NodeId, Now, ShardId};
 use node::Node;
-use node::access::failures::LoginFailure;
+use node::access::authentication::{self, Attempt, Validity, Verified};
 use node::access::{changes, grants};
 use node::net::views;
 use node::shards::client::{NoReply, ShardClient};
-use ops::admin::claims::{self as sql, Basis, Claim};
+use ops::admin::claims::{self as sql, Basis, Claim, Grantee};
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use ops::admin::host::{Compiled, Host, Link, Lock, Pending, Queries};
@@ -88,6 +87,15 @@ impl NodeHost {
             jobs_are_due: Arc::default(),
             history,
         }
+    }
+}
+
+fn grantee(Verified { user, entitlements, validity }: Verified) -> Grantee {
+    let ends_at_ms = validity.expires_at_ms().unwrap_or(u64::MAX);
+    Grantee {
+        user,
+        entitlements,
+        basis: if validity == Validity::Password { Basis::Password } else { Basis::Key { ends_at_ms } },
     }
 }
 
@@ -150,17 +158,22 @@ impl Host for NodeHost {
         user: &'a str,
         secret: &'a str,
         address: IpAddr,
-    ) -> Pending<'a, Result<Option<Basis>>> {
+    ) -> Pending<'a, Result<Option<Grantee>>> {
         Box::pin(async move {
-            let checked = grants::check_secret(&self.node, user, secret, address).await;
-            let who =
-                Requester { user: Some(user), vhost: None, address: Some(address), protocol: Some(sql::PROTOCOL) };
-            match checked {
-                Ok(Some(_)) => {}
-                Ok(None) => LoginFailure::Wrong.report(who),
-                Err(_) => LoginFailure::Overloaded.report(who),
+            let attempt = Attempt::new(user, secret, address, sql::PROTOCOL);
+            let login = crate::login::judged(authentication::verify(&self.node, &attempt).await)?;
+            if login.as_ref().is_some_and(|login| login.validity == Validity::Password) {
+                grants::await_upgrade(&self.node, user).await;
             }
-            checked.map_err(|_| AdminError::unavailable("too many logins are waiting; try again later"))
+            Ok(login.map(grantee))
+        })
+    }
+
+    fn inspect_token<'a>(&'a self, token: &'a str) -> Pending<'a, Result<Grantee>> {
+        Box::pin(async move {
+            let attempt = Attempt { needs_lease: false, ..Attempt::new("", token, IpAddr::from([0, 0, 0, 0]), "http") };
+            let login = authentication::verify_quietly(&self.node, &attempt).await;
+            login.map(grantee).map_err(|failure| AdminError::invalid(format!("the token is refused: {failure}")))
         })
     }
 

@@ -73,8 +73,9 @@ async fn run(pages: &Pages, mut head: Parts, body: axum::body::Body) -> Result<p
         // A reverse proxy on this machine may hide every sign that a client is remote.
         None => ListenerLogin { is_required: !pages.about.public_url.is_empty(), ..ListenerLogin::default() },
     };
+    let has_certificate = pages.node.get().is_some_and(|node| login::certificate(node, &head).is_some());
     let of_login = take_namespace(pages, &mut head);
-    let admin = match head.headers.contains_key(header::AUTHORIZATION) {
+    let admin = match head.headers.contains_key(header::AUTHORIZATION) || has_certificate {
         true => pages.log_in(&head).await?,
         false => without_credentials(pages, &head, &listener)?,
     };

@@ -126,32 +126,32 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Describes the log stores, as all nodes see them.
     log_stores: GET "/v1/log-stores", Monitor, [] -> LogStores = call.admin()?.log_stores().await;
     /// Moves all shards off a node, and answers when other nodes serve the shards.
-    drain_node: POST "/v1/nodes/{id}/drain", Administer, [] = call.admin()?.drain_node(call.name()).await;
+    drain_node: POST "/v1/nodes/{id}/drain", Operate, [] = call.admin()?.drain_node(call.name()).await;
     /// Ends the drain of a node, and answers when the node is active.
-    resume_node: POST "/v1/nodes/{id}/resume", Administer, [] = call.admin()?.resume_node(call.name()).await;
+    resume_node: POST "/v1/nodes/{id}/resume", Operate, [] = call.admin()?.resume_node(call.name()).await;
     /// Shows each node's load against the mean, and the planned and past moves of shards.
     placement: GET "/v1/placement", Monitor, [] -> Placement = call.admin()?.placement().await;
     /// Lists the shards with their owners.
     shards: GET "/v1/shards", Monitor, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
     /// Adds shards to a cluster, up to 1,024. Existing partitions stay on their shards.
-    add_shards: POST "/v1/shards", Administer, [] (addition: ShardAddition) -> ShardsAdded =
+    add_shards: POST "/v1/shards", Operate, [] (addition: ShardAddition) -> ShardsAdded =
         call.admin()?.add_shards(&addition).await;
     /// Keeps a shard on its present node.
-    pin_shard: POST "/v1/shards/{id}/pin", Administer, [] = call.admin()?.pin_shard(call.name()).await;
+    pin_shard: POST "/v1/shards/{id}/pin", Operate, [] = call.admin()?.pin_shard(call.name()).await;
     /// Lets the balancer move a shard again.
-    unpin_shard: POST "/v1/shards/{id}/unpin", Administer, [] = call.admin()?.unpin_shard(call.name()).await;
+    unpin_shard: POST "/v1/shards/{id}/unpin", Operate, [] = call.admin()?.unpin_shard(call.name()).await;
     /// Puts a shard into a pool of nodes, and ends the shard's pin.
-    set_shard_pool: POST "/v1/shards/{id}/pool", Administer, [] (change: ShardPool) =
+    set_shard_pool: POST "/v1/shards/{id}/pool", Operate, [] (change: ShardPool) =
         call.admin()?.set_shard_pool(call.name(), &change).await;
     /// Hands a shard to another node and pins the shard there. Answers when that node serves the shard.
-    move_shard: POST "/v1/shards/{id}/move", Administer, [] (change: ShardMove) =
+    move_shard: POST "/v1/shards/{id}/move", Operate, [] (change: ShardMove) =
         call.admin()?.move_shard(call.name(), &change).await;
 
     /// Lists the links to other sites and brokers, with their lags.
-    links: GET "/v1/links", Administer, [ANY_NAMESPACE, LIST] -> Page<Link> =
+    links: GET "/v1/links", Operate, [ANY_NAMESPACE, LIST] -> Page<Link> =
         call.admin()?.links(call.any_namespace(), &call.query()?).await;
     /// Describes a link, without its secrets.
-    link: GET "/v1/links/{name}", Administer, [NAMESPACE] -> Link =
+    link: GET "/v1/links/{name}", Operate, [NAMESPACE] -> Link =
         call.admin()?.link(call.namespace(), call.name()).await;
     /// Creates a link, or changes the given parts of a link.
     save_link: PUT "/v1/links/{name}", Administer, [NAMESPACE] (new: LinkDefinition) -> Saved =
@@ -191,7 +191,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     promote_link: POST "/v1/links/{name}/promote", Administer, [NAMESPACE] (promotion: Promotion) -> Link =
         call.admin()?.promote_link(call.namespace(), call.name(), promotion).await;
     /// Shows a namespace's role at this site, with its orphans and its kept topics.
-    site: GET "/v1/site", Administer, [NAMESPACE] -> Site = call.admin()?.site(call.namespace()).await;
+    site: GET "/v1/site", Operate, [NAMESPACE] -> Site = call.admin()?.site(call.namespace()).await;
     /// Makes this site the home of a namespace, without a word from another site.
     promote_site: POST "/v1/site/promote", Administer, [NAMESPACE] (promotion: Promotion) -> Site =
         call.admin()?.promote_site(call.namespace(), promotion).await;
@@ -222,36 +222,36 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists the firing alerts of all visible objects, the urgent ones first.
     alerts: GET "/v1/alerts", Manage, [LIST] -> Page<Alert> = call.admin()?.alerts(&call.query()?);
     /// Lists the built-in and own rules of alerts.
-    alert_rules: GET "/v1/alert-rules", Administer, [LIST] -> Page<AlertRule> =
+    alert_rules: GET "/v1/alert-rules", Operate, [LIST] -> Page<AlertRule> =
         call.admin()?.alert_rules(&call.query()?);
     /// Describes a rule of alerts.
-    alert_rule: GET "/v1/alert-rules/{name}", Administer, [] -> AlertRule = call.admin()?.alert_rule(call.name());
+    alert_rule: GET "/v1/alert-rules/{name}", Operate, [] -> AlertRule = call.admin()?.alert_rule(call.name());
     /// Creates or changes a rule of alerts.
-    save_alert_rule: PUT "/v1/alert-rules/{name}", Administer, [] (change: AlertRuleChange) -> Saved =
+    save_alert_rule: PUT "/v1/alert-rules/{name}", Operate, [] (change: AlertRuleChange) -> Saved =
         call.admin()?.save_alert_rule(call.name(), change).await;
     /// Deletes an own rule, or restores the defaults of a built-in rule.
-    delete_alert_rule: DELETE "/v1/alert-rules/{name}", Administer, [] =
+    delete_alert_rule: DELETE "/v1/alert-rules/{name}", Operate, [] =
         call.admin()?.delete_alert_rule(call.name()).await;
     /// Lists the channels of notifications, with their last errors.
-    alert_channels: GET "/v1/alert-channels", Administer, [LIST] -> Page<AlertChannel> =
+    alert_channels: GET "/v1/alert-channels", Operate, [LIST] -> Page<AlertChannel> =
         call.admin()?.alert_channels(&call.query()?);
     /// Creates or replaces a channel.
-    save_alert_channel: PUT "/v1/alert-channels/{name}", Administer, [] (new: NewAlertChannel) -> SavedAlertChannel =
+    save_alert_channel: PUT "/v1/alert-channels/{name}", Operate, [] (new: NewAlertChannel) -> SavedAlertChannel =
         call.admin()?.save_alert_channel(call.name(), new).await;
     /// Deletes a channel.
-    delete_alert_channel: DELETE "/v1/alert-channels/{name}", Administer, [] =
+    delete_alert_channel: DELETE "/v1/alert-channels/{name}", Operate, [] =
         call.admin()?.delete_alert_channel(call.name()).await;
     /// Sends a test notification, and reports the outcome.
-    test_alert_channel: POST "/v1/alert-channels/{name}/test", Administer, [] -> AlertChannelTest =
+    test_alert_channel: POST "/v1/alert-channels/{name}/test", Operate, [] -> AlertChannelTest =
         call.admin()?.test_alert_channel(call.name()).await;
     /// Lists the silences that have not ended.
-    alert_silences: GET "/v1/alert-silences", Administer, [LIST] -> Page<AlertSilence> =
+    alert_silences: GET "/v1/alert-silences", Operate, [LIST] -> Page<AlertSilence> =
         call.admin()?.alert_silences(&call.query()?);
     /// Keeps matching alerts out of the channels for a while.
-    add_alert_silence: POST "/v1/alert-silences", Administer, [] (new: NewAlertSilence) -> AlertSilence =
+    add_alert_silence: POST "/v1/alert-silences", Operate, [] (new: NewAlertSilence) -> AlertSilence =
         call.admin()?.add_alert_silence(new).await;
     /// Ends a silence.
-    end_alert_silence: DELETE "/v1/alert-silences/{id}", Administer, [] =
+    end_alert_silence: DELETE "/v1/alert-silences/{id}", Operate, [] =
         call.admin()?.end_alert_silence(call.name()).await;
 
     /// Lists topics.
@@ -665,7 +665,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Deletes a user with the user's permissions.
     delete_user: DELETE "/v1/users/{name}", Administer, [] = call.admin()?.delete_user(call.name()).await;
     /// Replaces the limits of a user.
-    limit_user: PUT "/v1/users/{name}/limits", Administer, [] (limits: NewLimits) =
+    limit_user: PUT "/v1/users/{name}/limits", Operate, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::User(call.name()), &limits).await;
 
     /// Lists namespaces.
@@ -680,13 +680,13 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.delete_namespace(call.name()).await,
         loss = call.admin()?.namespace_loss(call.name()).await;
     /// Replaces the limits of a namespace.
-    limit_namespace: PUT "/v1/namespaces/{name}/limits", Administer, [] (limits: NewLimits) =
+    limit_namespace: PUT "/v1/namespaces/{name}/limits", Operate, [] (limits: NewLimits) =
         call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
 
     /// Lists the quotas of users, client ids, namespaces and addresses.
-    quotas: GET "/v1/quotas", Administer, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?).await;
+    quotas: GET "/v1/quotas", Operate, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?).await;
     /// Sets or removes limits of one subject.
-    change_quota: POST "/v1/quotas", Administer, [] (change: QuotaChange) =
+    change_quota: POST "/v1/quotas", Operate, [] (change: QuotaChange) =
         call.admin()?.change_quota(&change).await;
 
     /// Exports the whole configuration without secrets. The export of one namespace has no users and no rights.
@@ -744,7 +744,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.add_rule(call.namespace(), &rule).await;
     /// Says whether a user may perform an action, and names the rule or the permission that decides.
     check_access: POST "/v1/rules/check", Administer, [NAMESPACE] (request: AccessCheckRequest) -> AccessAnswer =
-        call.admin()?.check_access(call.namespace(), &request);
+        call.admin()?.check_access(call.namespace(), &request).await;
     /// Removes exactly this rule from a namespace.
     remove_rule: POST "/v1/rules/remove", Administer, [NAMESPACE] (rule: NewRule) =
         call.admin()?.remove_rule(call.namespace(), &rule).await;

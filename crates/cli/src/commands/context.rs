@@ -127,7 +127,7 @@ impl Add {
 }
 
 /// Returns the absolute path, because later commands run in other directories.
-fn checked_authorities(file: &Path) -> Result<String, CommandError> {
+pub(super) fn checked_authorities(file: &Path) -> Result<String, CommandError> {
     kafka_client::tls::read_certificates(file)?;
     let absolute = std::path::absolute(file).ok().and_then(|path| path.into_os_string().into_string().ok());
     absolute.ok_or_else(|| CommandError::usage(format!("{}: the path is not valid UTF-8", file.display())))

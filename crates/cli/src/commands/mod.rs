@@ -20,6 +20,7 @@ mod group;
 mod kept;
 pub mod link;
 mod log_store;
+mod login;
 mod message;
 mod mosquitto_acl;
 mod mqtt;
@@ -121,6 +122,8 @@ pub enum Command {
     Demo(demo::Demo),
     /// Print an address that logs a browser in to the console, once
     Console(console::Console),
+    /// Log in through the company's identity provider, in a browser
+    Login(login::Login),
     /// Store the addresses and tokens of several clusters under names
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -216,6 +219,7 @@ impl Command {
             Command::Doctor(command) => (command.run(), docs::ADVISOR),
             Command::Demo(command) => (command.run(), docs::DEMO),
             Command::Console(command) => (command.run(), docs::CONSOLE),
+            Command::Login(command) => (command.run(), docs::CONTEXTS),
             Command::Context(command) => (command.run(), docs::CONTEXTS),
             Command::Alert(command) => (command.run(), docs::ALERTS),
             Command::Connection(command) => (command.run(), docs::CONNECTIONS),

@@ -39,7 +39,7 @@ pub enum RuleCommand {
 pub struct Change {
     /// A user, or * for all users
     user: String,
-    /// all, describe, read, write, create, delete, alter, describe_settings, alter_settings
+    /// all, describe, browse, read, write, create, delete, alter, describe_settings, alter_settings
     #[arg(long, value_name = "ACTIONS", value_delimiter = ',', group = "effect")]
     allow: Vec<String>,
     /// A denial wins over all other rules and permissions
@@ -75,9 +75,9 @@ pub struct Change {
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("resource")))]
 pub struct Check {
-    /// A user
+    /// A user, or - to read a token from standard input
     user: String,
-    /// describe, read, write, create, delete, alter, describe_settings, alter_settings
+    /// describe, browse, read, write, create, delete, alter, describe_settings, alter_settings
     action: String,
     /// A topic, exchange or queue
     #[arg(long, value_name = "NAME", group = "resource")]
@@ -220,14 +220,23 @@ impl Check {
         let Check { user, action, topic, mqtt, group, transaction, key, source, client_id, .. } = self;
         let named = [("topic", topic), ("mqtt", mqtt), ("group", group), ("transaction", transaction)];
         let (resource, name) = named.into_iter().find(|(_, name)| name.is_some()).unwrap_or(("namespace", &None));
+        let (field, who) = if user == "-" {
+            ("token", crate::terminal::prompt::require_secret("Token")?)
+        } else {
+            ("user", user.clone())
+        };
         let body = json!({
-            "user": user, "action": action, "resource": resource, "name": name,
+            field: who, "action": action, "resource": resource, "name": name,
             "key": key, "address": source, "client_id": client_id,
         });
         let path = format!("rules/check?{}", self.scope.parameter(name.is_some())?);
         let document = self.api.call(&format!("user {user:?}"), "POST", &path, Some(&body))?;
         let answer: AccessAnswer = parse(document.clone())?;
-        let line = format!("{}\n", plain(&answer.sentence()));
+        let mut line = format!("{}\n", plain(&answer.sentence()));
+        if let Some(all) = &answer.entitlements {
+            let all = if all.is_empty() { "no role and no scope".to_owned() } else { all.join(" ") };
+            line += &format!("{} brings {}\n", plain(&answer.user), plain(&all));
+        }
         Output::new(self.api.json).document_or_texts(&document, [line].into_iter())?;
         if answer.allowed { Ok(()) } else { Err(CommandError::failed("")) }
     }

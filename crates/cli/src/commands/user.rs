@@ -12,6 +12,7 @@ use crate::terminal::output::{Column, Output, plain};
 use crate::terminal::prompt::{confirm, read_secret, require_secret};
 use clap::{Args, Subcommand};
 use kernel::auth::access::ADMINISTRATOR;
+use kernel::auth::entitlements::is_external;
 use ops::admin::keys::Issued;
 use ops::admin::users::User;
 use ops::text::query::encoded;
@@ -30,6 +31,8 @@ pub enum UserCommand {
     Password(Password),
     /// Replace a user's tags
     Tag(Tag),
+    /// Replace a user's roles
+    Role(Role),
     /// Delete users and their permissions
     Delete(Delete),
     /// Create or revoke an access key, which works in place of the password
@@ -95,6 +98,9 @@ pub struct Create {
     /// Tag, such as administrator or monitoring; repeatable
     #[arg(long, short, value_name = "TAG")]
     tag: Vec<String>,
+    /// viewer, viewer@VHOST, developer@VHOST, operator or administrator; repeatable
+    #[arg(long, value_name = "ROLE")]
+    role: Vec<String>,
     /// Add the tag administrator, and every permission in the user's namespace
     #[arg(long)]
     admin: bool,
@@ -134,6 +140,17 @@ pub struct Tag {
 }
 
 #[derive(Args, Debug)]
+pub struct Role {
+    /// The user
+    name: String,
+    /// viewer, viewer@VHOST, developer@VHOST, operator or administrator; none removes all roles
+    #[arg(value_name = "ROLE")]
+    roles: Vec<String>,
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Args, Debug)]
 pub struct Delete {
     /// One or more users
     #[arg(value_name = "NAME", required = true)]
@@ -147,6 +164,15 @@ pub struct Delete {
 
 fn path(name: &str) -> String {
     format!("users/{}", encoded(name))
+}
+
+/// Changes a user who exists. An external user exists without an account, and gets one here.
+fn change(api: &Api, name: &String, body: &Value) -> Result<(), CommandError> {
+    if !is_external(name) {
+        api.call(name, "GET", &path(name), None)?;
+    }
+    api.call(name, "PUT", &path(name), Some(body))?;
+    api.say("changed", std::slice::from_ref(name))
 }
 
 impl UserCommand {
@@ -173,11 +199,8 @@ impl UserCommand {
                 api.call(name, "PUT", &path(name), Some(&body))?;
                 api.say("changed", std::slice::from_ref(name))
             }
-            UserCommand::Tag(Tag { name, tags, api }) => {
-                api.call(name, "GET", &path(name), None)?;
-                api.call(name, "PUT", &path(name), Some(&json!({ "tags": tags })))?;
-                api.say("changed", std::slice::from_ref(name))
-            }
+            UserCommand::Tag(Tag { name, tags, api }) => change(api, name, &json!({ "tags": tags })),
+            UserCommand::Role(Role { name, roles, api }) => change(api, name, &json!({ "roles": roles })),
             UserCommand::Delete(Delete { names, yes, api }) => {
                 if !yes {
                     confirm(&format!("Delete {}?", names.join(", ")))?;
@@ -198,16 +221,21 @@ impl Create {
             return Err(CommandError::failed(format!("user {name:?} already exists")));
         }
         let prompt = format!("Password of {name} (empty for a random one)");
-        let given = if self.no_password { None } else { read_secret(&prompt)? };
-        let made = (given.is_none() && !self.no_password).then(random::secret);
+        let no_password = self.no_password || is_external(name);
+        let given = if no_password { None } else { read_secret(&prompt)? };
+        let made = (given.is_none() && !no_password).then(random::secret);
         let tags: Value = self.tag.iter().map(String::as_str).chain(self.admin.then_some(ADMINISTRATOR)).collect();
-        let body = json!({ "password": given.or(made.clone()), "tags": tags, "namespace": namespace });
+        let mut body = json!({ "password": given.or(made.clone()), "tags": tags, "namespace": namespace });
+        // A node of release 0.2.0 refuses the field.
+        if !self.role.is_empty() {
+            body["roles"] = json!(self.role);
+        }
         api.call(name, "PUT", &path(name), Some(&body))?;
         created(api, name, made)?;
         if self.admin {
             let path = format!("permissions/{}?{}", encoded(name), in_namespace(namespace.as_ref()));
             api.call(name, "PUT", &path, Some(&json!({ "configure": ".*", "write": ".*", "read": ".*" })))?;
-        } else if !api.json {
+        } else if !api.json && self.role.is_empty() {
             let name = plain(name);
             tell!("The user has no rights yet. Grant some: polylog rule add {name} --allow read --topic NAME");
             tell!("For MQTT, use --mqtt FILTER. `polylog permission set {name}` grants the whole namespace.");

@@ -309,7 +309,7 @@ fn start_ok(credentials: Option<&Credentials>) -> Result<ConnectionStartOk, Comm
     let (mechanism, response) = match credentials {
         None => ("EXTERNAL", String::new()),
         Some(Credentials::Password { user, password }) => ("PLAIN", format!("\0{user}\0{password}")),
-        Some(Credentials::Token(_)) => return Err(CommandError::usage("AMQP takes no token; pass --login")),
+        Some(Credentials::Token(token)) => ("PLAIN", format!("\0\0{token}")),
     };
     let capabilities = TableWriter::new()
         .field("authentication_failure_close", &Value::Bool(true))

@@ -177,6 +177,23 @@ impl Api {
         }
     }
 
+    /// Fails unless the node would send a browser to its identity provider.
+    pub fn check_single_sign_on(&self) -> Result<(), CommandError> {
+        let answer = send(self.http()?, &Request::get("/console/sso?public=true"), None)?;
+        match answer.status {
+            303 => Ok(()),
+            409 => Err(CommandError::failed("this broker has no single sign-on; it needs the setting oauth.client_id")),
+            503 => {
+                Err(CommandError::failed("the broker is starting, or cannot reach its identity provider; see its log"))
+            }
+            _ => Err(self.foreign(&answer)),
+        }
+    }
+
+    pub fn ca_file(&self) -> Option<&std::path::Path> {
+        self.security.ca_file.as_deref()
+    }
+
     /// The way to a context's cluster. No address and no credential of the flags goes along.
     pub fn of_context(&self, context: super::contexts::Context) -> Api {
         let security = Security::of_token(context.token, context.ca_file.map(PathBuf::from));

@@ -33,7 +33,9 @@ impl Publisher {
             Some(Credentials::Password { user, password }) => {
                 (CLEAN_SESSION | USER_AND_PASSWORD, [string(&user)?, string(&password)?].concat())
             }
-            Some(Credentials::Token(_)) => return Err(CommandError::usage("MQTT takes no token; pass --login")),
+            Some(Credentials::Token(token)) => {
+                (CLEAN_SESSION | USER_AND_PASSWORD, [string("")?, string(&token)?].concat())
+            }
         };
         // A second client with the same id would end this session.
         let client_id = string(&format!("{CLIENT_ID}-{}", std::process::id()))?;

@@ -22,7 +22,7 @@ pub struct Security {
     token: Option<String>,
     /// Trust only the authorities in this PEM file
     #[arg(long, value_name = "FILE", env = "POLYLOG_CA_FILE", hide_env_values = true, help_heading = HEADING)]
-    ca_file: Option<PathBuf>,
+    pub(super) ca_file: Option<PathBuf>,
     /// Present this client certificate
     #[arg(long, value_name = "FILE", env = "POLYLOG_CERT_FILE", hide_env_values = true, help_heading = HEADING)]
     cert_file: Option<PathBuf>,

@@ -33,6 +33,9 @@ async fn answer(view: &View<'_>, entries: &[Entry<'_>]) -> Result<Markup> {
     let answer: AccessAnswer = view.ask("check_access").body(body.into()).get().await?;
     let ground = match answer.ground {
         Ground::Tag => ("The user's tag decides.", "由该用户的标签决定。"),
+        Ground::Role => ("This role decides:", "由这个角色决定："),
+        Ground::Scope => ("This scope decides:", "由这个 scope 决定："),
+        Ground::Expired => ("The broker knows of no valid login of this user.", "该用户没有仍然有效的登录。"),
         Ground::Rule => ("This rule decides:", "由这条规则决定："),
         Ground::Permission => ("The user's permission matches the name.", "该用户的权限与此名称匹配。"),
         Ground::KeyPermission => ("The user's key permission withholds keys.", "该用户的路由键权限限制了部分路由键。"),
@@ -45,6 +48,7 @@ async fn answer(view: &View<'_>, entries: &[Entry<'_>]) -> Result<Markup> {
     Ok(html! {
         (parts::state(tone, view.t(verdict))) span { (view.t(ground)) }
         @if let Some(rule) = &answer.rule { code { (text::long(&format!("{}: {}", rule.user, rule.sentence()))) } }
+        @if let Some(source) = &answer.source { (text::code(source)) }
         @if answer.ground == Ground::NoGrant { (button(view, "add-rule", &given)) }
     })
 }

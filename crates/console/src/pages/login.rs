@@ -18,13 +18,22 @@ pub enum LoginProblem {
     Spent,
 }
 
+/// The ways to log in that the page names beside the form.
+#[derive(Clone, Copy, Debug)]
+pub struct LoginOffers {
+    pub guest: bool,
+    pub single_sign_on: bool,
+}
+
 /// The login form. `given` holds the fields `user` and `next` of the previous attempt or of the address.
-pub fn login_page(look: Look, given: &Fields, names_guest: bool, problem: Option<LoginProblem>) -> String {
+pub fn login_page(look: Look, given: &Fields, offers: LoginOffers, problem: Option<LoginProblem>) -> String {
     let title = look.t(("Log in", "登录"));
     let next = given.get("next");
     let error = problem.map(|problem| match problem {
         LoginProblem::Wrong => ("The user or the password is wrong.", "用户名或密码错误。"),
-        LoginProblem::NoTag => ("This user needs the tag “management”.", "该用户需要 management 标签。"),
+        LoginProblem::NoTag => {
+            ("This user needs the tag “management”, or a role.", "该用户需要 management 标签或一个角色。")
+        }
         LoginProblem::Spent => (
             "This login address does not work. It works only once, within a minute.",
             "此登录地址无效。登录地址只能在一分钟内使用一次。",
@@ -43,6 +52,12 @@ pub fn login_page(look: Look, given: &Fields, names_guest: bool, problem: Option
         form.card.form method="post" action="/console/login" {
             div.welcome { (logo()) h1 { (look.t(("Log in to Polylog", "登录 Polylog"))) } }
             @if let Some(notice) = notice { p.notice.warn role="status" { (look.t(notice)) } }
+            @if offers.single_sign_on {
+                a.button.primary href={ (ROOT) "/sso?next=" (encoded(next)) } {
+                    (look.t(("Log in with single sign-on", "使用单点登录")))
+                }
+                p.muted { (look.t(("Or use a password:", "或使用密码："))) }
+            }
             (hidden(&[("next", next)]))
             div.field {
                 label for="user" { (look.t(("User", "用户名"))) }
@@ -56,8 +71,8 @@ pub fn login_page(look: Look, given: &Fields, names_guest: bool, problem: Option
                     aria-describedby=[error.map(|_| "error")];
                 @if let Some(error) = error { p #error .error role="alert" { (look.t(error)) } }
             }
-            button.button.primary { (title) }
-            @if names_guest {
+            button.button.primary[!offers.single_sign_on] { (title) }
+            @if offers.guest {
                 p.hint { (look.t((
                     "This broker still has its first user. Log in as “guest” with the password “guest”.",
                     "此服务器仍保留初始用户，可用用户名 guest、密码 guest 登录。",
@@ -81,6 +96,29 @@ pub fn enter_page(look: Look, user: &str, code: &str) -> String {
             button.button.primary autofocus { (title) }
         }
     } };
+    document(look, title, body)
+}
+
+/// The last page of `polylog login`, which listens on `port` of the browser's machine, or takes the pasted `code`.
+pub fn terminal_page(look: Look, user: &str, port: u16, code: &str) -> String {
+    let title = look.t(("Log your terminal in", "登录命令行"));
+    let body = html! { main.gate { div.card.form {
+        div.welcome { (logo()) h1 { (title) } }
+        p.hint {
+            (look.t((
+                "Go on only if you have just run “polylog login”. The terminal will act as ",
+                "仅当你刚刚运行了 polylog login 时才继续。命令行将使用的身份为 ",
+            )))
+            (text::code(user))
+        }
+        a.button.primary href={ "http://127.0.0.1:" (port) "/" (code) } { (look.t(("Continue", "继续"))) }
+        div.field {
+            label for="code" {
+                (look.t(("If the terminal runs on another machine, paste this code there", "若命令行在另一台机器上，请在那里粘贴此代码")))
+            }
+            input #code readonly value=(code);
+        }
+    } } };
     document(look, title, body)
 }
 

@@ -82,6 +82,7 @@ impl contract::Session for Connection {
             Event::Access(Err(Revocation::AccessWithdrawn)) => {
                 self.session.handle_forced_close(now, "access to the vhost was withdrawn");
             }
+            Event::Access(Err(Revocation::Expired)) => self.session.handle_forced_close(now, "credential expired"),
             Event::Disconnect(reason) => self.session.handle_forced_close(now, &reason),
             // Outside its home shard, a connection holds only the watches of its stream consumers.
             Event::ShardLost(shard) if shard != self.home_shard => self.renew_watches(),
@@ -225,7 +226,10 @@ impl Connection {
 
     fn handle_driver_reply(&mut self, now: Now, catalog: &Catalog, verdict: DriverReply) {
         let opened = match verdict {
-            DriverReply::LoggedIn { .. } => return self.session.handle_login(now, true),
+            DriverReply::LoggedIn { expires_at_ms, .. } => {
+                self.session.set_has_token(expires_at_ms.is_some());
+                return self.session.handle_login(now, true);
+            }
             // This head edits no users.
             DriverReply::Edited(_) | DriverReply::Redriven(_) | DriverReply::Verified(_) | DriverReply::Sns(_) => {
                 return;
@@ -253,9 +257,8 @@ impl Connection {
 
     /// Applies the user's current rights and the vhost's current policies to every later command.
     fn adopt(&mut self, catalog: &Catalog, ctx: Arc<Ctx>) {
-        let account = if let Principal::User(user) = &ctx.principal { catalog.access.user(&user.name) } else { None };
-        let mut tags = account.into_iter().flat_map(|account| account.tags.iter());
-        self.session.set_may_impersonate(tags.any(|tag| &**tag == "impersonator"));
+        let authority = ctx.user().and_then(|user| catalog.access.authority(user, ctx.principal.entitlements()));
+        self.session.set_may_impersonate(authority.is_some_and(|it| it.tags().any(|tag| tag == "impersonator")));
         if let Principal::User(user) = &ctx.principal {
             self.session.set_user((&*user.name).into());
         }

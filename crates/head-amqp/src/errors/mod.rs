@@ -215,6 +215,8 @@ pub enum Refusal {
         vhost: ShortString,
         user: ShortString,
     },
+    /// The token of `connection.update-secret` is invalid, or names another user.
+    NewSecret,
     /// From source.
     VhostConnectionLimit {
         vhost: ShortString,
@@ -597,6 +599,7 @@ impl Refusal {
             Refusal::Internal { .. } => ReplyCode::InternalError,
             Refusal::NoVhost { .. }
             | Refusal::VhostAccess { .. }
+            | Refusal::NewSecret
             | Refusal::VhostConnectionLimit { .. }
             | Refusal::UserConnectionLimit { .. }
             | Refusal::NodeConnectionLimit
@@ -629,6 +632,7 @@ impl fmt::Display for Refusal {
                 "Login was refused using authentication mechanism {mechanism}. For details see the broker logfile."
             ),
             Refusal::NoVhost { vhost } => write!(f, "vhost {vhost} not found"),
+            Refusal::NewSecret => write!(f, "the new secret was refused"),
             Refusal::VhostAccess { vhost, user } => write!(f, "access to vhost '{vhost}' refused for user '{user}'"),
             Refusal::VhostConnectionLimit { vhost, user, limit } => {
                 write!(f, "access to vhost '{vhost}' refused for user '{user}': connection limit ({limit}) is reached")

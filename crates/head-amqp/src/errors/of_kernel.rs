@@ -181,7 +181,7 @@ fn permission(action: Action) -> &'static str {
             "configure"
         }
         Action::Write | Action::InitProducer => "write",
-        Action::Read | Action::Describe | Action::Replicate => "read",
+        Action::Read | Action::Browse | Action::Describe | Action::Replicate => "read",
     }
 }
 

@@ -196,6 +196,8 @@ pub struct Session {
     vouched: Option<ShortString>,
     user: ShortString,
     may_impersonate: bool,
+    /// The login expires, so `connection.update-secret` must bring a new token.
+    has_token: bool,
     virtual_host: ShortString,
     channel_max: u16,
     frame_max: u32,
@@ -247,6 +249,7 @@ impl Session {
             vouched: None,
             user: ShortString::EMPTY,
             may_impersonate: false,
+            has_token: false,
             virtual_host: ShortString::EMPTY,
             channel_max: 0,
             frame_max: EARLY_FRAME_BYTES_MAX,
@@ -279,6 +282,10 @@ impl Session {
     /// Replaces the login name with the user that the driver found.
     pub fn set_user(&mut self, user: ShortString) {
         self.user = user;
+    }
+
+    pub fn set_has_token(&mut self, has_token: bool) {
+        self.has_token = has_token;
     }
 
     /// Allows or forbids publishes whose `user-id` names another user.
@@ -483,6 +490,12 @@ impl Session {
 
     /// Accepts or rejects the login.
     pub fn handle_login(&mut self, now: Now, is_authenticated: bool) {
+        if matches!(self.state, State::Running) && std::mem::take(&mut self.asked) {
+            return match is_authenticated {
+                true => self.say(ConnectionUpdateSecretOk {}),
+                false => self.fail(now, crate::wire::methods::ConnectionUpdateSecret::ID, Refusal::NewSecret),
+            };
+        }
         if !matches!(self.state, State::Securing) || !std::mem::take(&mut self.asked) {
             return;
         }
@@ -735,7 +748,12 @@ impl Session {
                 self.ask(Request::Open { virtual_host: open.virtual_host });
                 Ok(())
             }
-            // Logins never expire here, so any new secret is accepted, as for RabbitMQ's internal users.
+            (Method::ConnectionUpdateSecret(update), State::Running) if self.has_token => {
+                let password = Some(contract::login::Secret(Bytes::copy_from_slice(&update.new_secret)));
+                self.ask(Request::Login(Credentials { user: self.user.clone(), password }));
+                Ok(())
+            }
+            // A password never expires, so any new secret is accepted, as for RabbitMQ's internal users.
             (Method::ConnectionUpdateSecret(_), State::Running) => {
                 self.say(ConnectionUpdateSecretOk {});
                 Ok(())

@@ -85,6 +85,7 @@ pub fn proof(request: &Request, now: Now) -> Result<Proof, SignatureError> {
         signed: format!("{ALGORITHM}\n{time}\n{scope}\n{}", sha256(canonical.as_bytes())),
         signature: Secret(signature.into()),
         attempt: attempt(request),
+        session_token: request.header("x-amz-security-token").map(|token| Secret(token.to_owned().into())),
     })))
 }
 

@@ -78,7 +78,7 @@ pub const SUPPORT: &[(&str, Support)] = &[
     ("sasl.login.*", BETWEEN_BROKERS),
     ("sasl.oauthbearer.*", Refused("Set the node's oauth settings instead.")),
     ("sasl.*", Refused("Polylog checks logins against its own users, and has no JAAS modules.")),
-    ("ssl.principal.mapping.rules", Refused("A certificate's common name is its user.")),
+    ("ssl.principal.mapping.rules", Refused("Set a listener's `principal_mapping_rules`.")),
     ("ssl.*", TLS),
     ("alter.config.policy.class.name", PLUGIN),
     ("client.quota.callback.class", PLUGIN),

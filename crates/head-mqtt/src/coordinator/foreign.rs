@@ -19,7 +19,7 @@ use super::{Sequel, Sessions, TIMER_BYTES_MAX};
 use crate::topic::{self, EXCHANGE, LOG};
 use bytes::Bytes;
 use kernel::api::queue::{Bind, BindTo, DeclareExchange, QueueError};
-use kernel::auth::{Action, Principal};
+use kernel::auth::{Action, Admission, Principal};
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx, Reply};
 use model::{ConnectionId, NamespaceId, TopicId};
@@ -126,10 +126,11 @@ impl Sessions {
     fn subscriber(&self, namespace: NamespaceId, queue: &str) -> Option<Ctx> {
         let session = Key::session(namespace, queue);
         let pair = self.session_pair(&session)?;
+        let entitlements = self.online.get(&session).and_then(|online| online.entitlements.as_ref());
         let principal = match &*pair.user {
             "" => Principal::Anonymous,
-            user if pair.needs_no_account => self.access.certified(namespace, user)?,
-            user => self.access.visitor(namespace, user)?,
+            user if pair.needs_no_account => self.access.enter(namespace, user, entitlements, Admission::Certified)?,
+            user => self.access.enter(namespace, user, entitlements, Admission::Visitor)?,
         };
         let principal = principal.with_client_id(&pair.client_id(&session));
         Some(Ctx { principal, namespace, connection: ConnectionId(0) })

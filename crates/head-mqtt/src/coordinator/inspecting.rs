@@ -210,7 +210,7 @@ impl Sessions {
         let message = self.retained(key)?.message;
         let payload = start_of(message.payload);
         cost.bytes += payload.len();
-        topic::allows(ctx, message.topic, Action::Read).then(|| inspect::Retained {
+        topic::allows(ctx, message.topic, Action::Browse).then(|| inspect::Retained {
             topic: message.topic.into(),
             qos: message.qos as u8,
             payload: payload.to_vec(),
@@ -223,7 +223,7 @@ impl Sessions {
     fn whole_retained_row(&self, ctx: &Ctx, key: &Key, cost: &mut Cost) -> Option<inspect::WholeRetained> {
         let message = self.retained(key)?.message;
         cost.bytes += message.bytes();
-        topic::allows(ctx, message.topic, Action::Read).then(|| inspect::WholeRetained {
+        topic::allows(ctx, message.topic, Action::Browse).then(|| inspect::WholeRetained {
             topic: message.topic.into(),
             qos: message.qos as u8,
             properties: message.properties.0.to_vec(),
@@ -254,7 +254,7 @@ impl Sessions {
             self.page(Key::new(RETAINED, ctx.namespace, from), Pairs::Matching(filter), |key, _, _| {
                 let name = self.retained(key)?.message.topic;
                 let may_delete = topic::may(ctx, name, Action::Write);
-                kept_count += u64::from(!may_delete && topic::allows(ctx, name, Action::Read));
+                kept_count += u64::from(!may_delete && topic::allows(ctx, name, Action::Browse));
                 may_delete.then(|| key.clone())
             });
         let count = rows.len() as u64;

@@ -47,6 +47,8 @@ pub(super) struct Online {
     reason: Option<Reason>,
     pub link: Link,
     pub connected_ms: u64,
+    /// The entitlements of the login, which the stored session lacks.
+    pub entitlements: Option<kernel::auth::Entitlements>,
 }
 
 impl Request {
@@ -405,7 +407,25 @@ impl Sessions {
             PresenceValue { link, connected_ms, user, client_id: open.client_id.into() },
             connected,
         );
-        let online = Online { connection, watch: None, drops_will: false, expiry_s, reason: None, link, connected_ms };
+        let entitlements = request.ctx.principal.entitlements().cloned();
+        if entitlements.is_some() {
+            // Nobody knew this user's rights while the session was offline, so newer topics lack their bindings.
+            for subscription in &opened.subscriptions {
+                let shared = topic::shared(&subscription.filter);
+                let queue = if shared.is_some() { topic::share_queue(&subscription.filter) } else { session.queue() };
+                self.bind_foreign(&request.ctx, queue, shared.unwrap_or(&subscription.filter));
+            }
+        }
+        let online = Online {
+            connection,
+            watch: None,
+            drops_will: false,
+            expiry_s,
+            reason: None,
+            link,
+            connected_ms,
+            entitlements,
+        };
         self.online.insert(session, online);
         self.answer(request, Reason::SUCCESS, &opened.encode());
     }

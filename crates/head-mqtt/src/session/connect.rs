@@ -144,6 +144,10 @@ impl Connection {
         }
         Fault::protocol("CONNECT has authentication data without a method").unless(data.is_none())?;
         Ok(match (connect.user, connect.password) {
+            // A token needs no user name.
+            (None | Some(""), Some(password)) if contract::login::is_token(password) => {
+                Proof::Password { user: "".into(), password: secret(Some(password)) }
+            }
             (None | Some(""), _) => Proof::Absent,
             (Some(_), None | Some([])) if has_certificate => Proof::Absent,
             (Some(user), password) => Proof::Password { user: user.into(), password: secret(password) },
@@ -220,7 +224,8 @@ impl Connection {
     }
 
     fn check_id_names_user(&self) -> Result<(), Fault> {
-        let rest = self.ctx.user().and_then(|user| self.client_id.strip_prefix(&**user));
+        let rest =
+            self.ctx.user().and_then(|user| self.client_id.strip_prefix(kernel::auth::entitlements::username(user)));
         if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             return Ok(());
         }

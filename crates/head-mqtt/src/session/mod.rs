@@ -480,6 +480,9 @@ impl Session for Connection {
             Event::Records(deliveries) => self.take_deliveries(deliveries),
             Event::Certificate(_) => self.login.iter_mut().for_each(|login| login.has_certificate = true),
             Event::DriverReply(verdict) => outcome = self.handle_driver_reply(now, catalog, verdict),
+            Event::Access(Err(contract::login::Revocation::Expired)) => {
+                outcome = Err(Reason::MAXIMUM_CONNECT_TIME.because("the token has expired"));
+            }
             Event::Access(renewed) => outcome = self.renew(renewed.ok()),
             Event::Notice(Notice::ConsumerGone(consumer)) => outcome = self.queue_deleted(catalog, consumer),
             Event::Disconnect(_) => {

@@ -37,6 +37,7 @@ impl Reason {
     pub const PACKET_TOO_LARGE: Reason = Reason(0x95);
     pub const QUOTA_EXCEEDED: Reason = Reason(0x97);
     pub const ADMINISTRATIVE_ACTION: Reason = Reason(0x98);
+    pub const MAXIMUM_CONNECT_TIME: Reason = Reason(0xA0);
     pub const PAYLOAD_FORMAT_INVALID: Reason = Reason(0x99);
     pub const USE_ANOTHER_SERVER: Reason = Reason(0x9c);
 

@@ -61,13 +61,17 @@ impl Method {
 
 impl Metadata {
     pub(super) fn read<'a>(path: &str, header: impl Fn(&str) -> Option<&'a str>) -> Result<Metadata, grpc::Status> {
+        // A token exceeds the bound of the other headers. The transport bounds all headers together.
+        let session_token = header("x-mq-session-token");
+        let authorization = header("authorization");
         let header = |name| header(name).filter(|value| value.len() <= HEADER_BYTES_MAX);
         let name = path.strip_prefix(PATH_PREFIX);
         let method = Method::ALL.iter().find(|method| Some(method.name()) == name);
         Ok(Metadata {
             method: *method.ok_or_else(|| grpc::Code::Unimplemented.because(format!("Method not found: {path}")))?,
             client_id: header("x-mq-client-id").unwrap_or_default().trim().into(),
-            proof: header("authorization").map_or(Some(Proof::Absent), |value| proof(value, header("x-mq-date-time"))),
+            proof: authorization
+                .map_or(Some(Proof::Absent), |value| proof(value, header("x-mq-date-time"), session_token)),
             timeout_ms: header("grpc-timeout").and_then(grpc::timeout_ms),
         })
     }
@@ -83,7 +87,7 @@ pub(super) fn is_recent(signed: &[Secret], now_ms: u64) -> bool {
     time.is_ok_and(|time| time.timestamp_millis().abs_diff(now_ms as i64) <= DATE_SKEW_MS_MAX)
 }
 
-fn proof(authorization: &str, date: Option<&str>) -> Option<Proof> {
+fn proof(authorization: &str, date: Option<&str>, session_token: Option<&str>) -> Option<Proof> {
     let fields = authorization.strip_prefix("MQv2-HMAC-SHA1 ")?;
     let field = |name| fields.split(',').find_map(|field| field.trim().strip_prefix(name));
     // A region and a service may follow the key. Python's and Go's clients sign even without a key.
@@ -99,5 +103,6 @@ fn proof(authorization: &str, date: Option<&str>) -> Option<Proof> {
         signed: vec![Secret(Bytes::copy_from_slice(date?.as_bytes()))],
         or_signed: Vec::new(),
         signature,
+        session_token: session_token.map(|token| Secret(token.to_owned().into())),
     })
 }

@@ -145,7 +145,14 @@ fn proof(request: &Frame) -> Proof {
     };
     let or_signed = if request.code == GET_ROUTE { signed_with(Some(UNSENT_FIELD)) } else { Vec::new() };
     let signature = request.fields.get("Signature").and_then(model::base64::read).unwrap_or_default();
-    Proof::Signature { user: user.into(), signed: signed_with(None), or_signed, signature: Secret(signature.into()) }
+    let session_token = request.fields.get("SecurityToken").map(|token| Secret(token.to_owned().into()));
+    Proof::Signature {
+        user: user.into(),
+        session_token,
+        signed: signed_with(None),
+        or_signed,
+        signature: Secret(signature.into()),
+    }
 }
 
 fn refusal(why: login::Refusal) -> Refusal {

@@ -46,7 +46,7 @@ fn ann(expression: &str, rules: &[Rule]) -> Principal {
     access.apply(AuthEntryKey::User("ann".into()), Some(AuthEntry::User(UserDefinition::default())));
     let [change, write, read] = [expression; 3].map(Arc::from);
     let names = Some(NameGrant { change, write, read, nameless_topic: "the.default".into() });
-    access.apply(AuthEntryKey::Grant(HERE, "ann".into()), Some(AuthEntry::Grant(Grant { names, keys: Vec::new() })));
+    access.apply(AuthEntryKey::Grant(HERE, "ann".into()), Some(AuthEntry::Grant(Grant { names, ..Grant::default() })));
     for (key, fact) in rules.iter().map(|rule| rule.put(HERE)) {
         access.apply(key, fact);
     }

@@ -8,13 +8,15 @@
 //! client from its next command.
 
 use super::documents::Documents;
+use super::entitlements::{self, Entitlement, Entitlements, is_external};
 use super::entries::{AuthEntry, AuthEntryKey, Grant, Namespace, UserDefinition};
 use super::home_shards::HomeShards;
 use super::quotas::Quotas;
-use super::rights::{Client, Expressions, User};
+use super::rights::{Client, Expressions, Scope, User};
+use super::roles::{Authority, Role, RoleBinding};
 use super::rule_set::RuleSet;
 use super::sources::{Copies, Sources};
-use super::{AuthDecision, EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Sender};
+use super::{AuthDecision, EVERYONE, Kind, Original, OriginalOf, Pattern, Principal, Rule, Sender};
 use crate::api::system;
 use crate::collections::trail::Trail;
 use model::{NamespaceId, ShardId};
@@ -38,6 +40,7 @@ type RuleSets = RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RuleSet>>;
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
+    namespace_names: RedBlackTreeMapSync<NamespaceId, Arc<str>>,
     pub quotas: Quotas,
     pub documents: Documents,
     home_shards: HomeShards,
@@ -47,7 +50,9 @@ pub struct Access {
     denials: Arc<RuleSets>,
     pub(crate) originals: Arc<[OriginalOf]>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
-    /// A grant has had key expressions since these tables were loaded.
+    /// The roles in `grants`, by user.
+    roles: RedBlackTreeMapSync<(Arc<str>, NamespaceId), Role>,
+    /// A grant has had key expressions since these tables were loaded, or an external user has had a lease.
     has_key_grants: bool,
     /// The sources of copies, by home shard. Only [`Access::with_sources`] fills this field and the next one.
     sources: BTreeMap<ShardId, Sources>,
@@ -55,6 +60,19 @@ pub struct Access {
     without_sources: Option<Arc<Access>>,
     namespace_next: u64,
     pub(crate) trail: Trail<AuthEntryKey>,
+}
+
+/// What a client needs to enter a namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// Some right in the namespace.
+    Member,
+    /// No right, for protocols that refuse each request instead.
+    Visitor,
+    /// No right, for a monitoring tool, which may also describe every name that no rule denies.
+    Observer,
+    /// Some right by a rule for the name or for everyone, but no account: a certificate vouches for the name.
+    Certified,
 }
 
 /// A grant and the rights compiled from it.
@@ -106,9 +124,8 @@ impl Access {
         self.namespaces.get(name).or_else(|| (name == system::NAME).then(|| &*SYSTEM))
     }
 
-    /// Finds a namespace's name by a scan of all namespaces.
     pub fn namespace_name(&self, id: NamespaceId) -> Option<&Arc<str>> {
-        self.namespaces().find(|(_, namespace)| namespace.id == id).map(|(name, _)| name)
+        self.namespace_names.get(&id)
     }
 
     /// All namespaces, sorted by name.
@@ -173,26 +190,80 @@ impl Access {
         self.rules.get(&(namespace, Arc::from(user)))
     }
 
-    /// The user with its rights in this namespace. `None` if the user does not exist or has no access.
-    pub fn principal(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
-        self.admit(namespace, name, Client::default())
+    /// The roles that a user has in single namespaces through its grants.
+    pub fn namespace_roles<'a>(&'a self, user: &'a str) -> impl Iterator<Item = RoleBinding> {
+        let own = self.roles.range((Arc::from(user), NamespaceId(0))..).take_while(move |(key, _)| *key.0 == *user);
+        own.filter_map(|((_, id), role)| {
+            Some(RoleBinding { role: *role, namespace: Some(self.namespace_name(*id)?.to_string()) })
+        })
     }
 
-    /// Like `principal`, but admits a user without any right, for protocols that refuse each request instead.
-    pub fn visitor(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
-        self.admit(namespace, name, Client { is_visitor: true, ..Client::default() })
+    /// The namespace for protocols that cannot name one, if the user's roles and entitlements reach exactly one
+    /// namespace, and no grant or rule of the default namespace names the user.
+    pub fn only_namespace(&self, user: &str, entitlements: Option<&Entitlements>) -> Option<String> {
+        if entitlements.is_none() && self.roles.is_empty() {
+            return None;
+        }
+        let entitled = entitlements.into_iter().flat_map(Entitlements::iter).filter_map(|it| match it {
+            Entitlement::Role(binding) => Some(binding.namespace),
+            Entitlement::Scope { namespace, .. } => Some(Some(namespace).filter(|pattern| !pattern.contains('*'))),
+            Entitlement::Rule { namespace, .. } => Some(Some(namespace)),
+            Entitlement::Tag(_) | Entitlement::Alias(_) => None,
+        });
+        let mut reached = entitled.chain(self.namespace_roles(user).map(|binding| binding.namespace));
+        let first = reached.next()??;
+        let uses_default = self.grant(NamespaceId::DEFAULT, user).is_some()
+            || self.rules_of(NamespaceId::DEFAULT, user).any(|rule| rule.verdict == AuthDecision::Allow)
+            || self.user(user).is_some_and(|account| Role::of(account).is_some());
+        (!uses_default && reached.all(|other| other.as_ref() == Some(&first))).then_some(first)
     }
 
-    /// Like `principal`, but admits a name without an account, under the rules for that name and for everyone.
-    /// `None` also for a name that no account could have.
-    pub fn certified(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
+    /// The tags and roles of a login. An external user without `entitlements` has those of its leases.
+    ///
+    /// `None` for a disabled user, a local user without an account, and an external user whose leases have all ended.
+    pub fn authority(&self, name: &str, entitlements: Option<&Entitlements>) -> Option<Authority<'_>> {
+        let account = self.user(name).map(|account| &**account);
+        let entitlements = match (is_external(name), entitlements) {
+            _ if account.is_some_and(is_disabled) => return None,
+            (true, None) => Some(Entitlements::of_leases(self.documents.get(entitlements::LEASES, name)?)),
+            (false, _) if account.is_none() => return None,
+            (_, own) => own.cloned(),
+        };
+        Some(Authority { account, entitlements })
+    }
+
+    /// The client of one login with its rights in this namespace. `None` if the client lacks what `admission` needs.
+    pub fn enter(
+        &self,
+        namespace: NamespaceId,
+        name: &str,
+        entitlements: Option<&Entitlements>,
+        admission: Admission,
+    ) -> Option<Principal> {
         check_name(name).ok()?;
-        self.admit(namespace, name, Client { needs_no_account: true, ..Client::default() })
+        let client = Client {
+            is_visitor: matches!(admission, Admission::Visitor | Admission::Observer),
+            is_observer: admission == Admission::Observer,
+            needs_no_account: admission == Admission::Certified,
+            entitlements: entitlements.cloned(),
+            ..Client::default()
+        };
+        self.admit(namespace, name, client)
     }
 
-    /// Like `visitor`, for a monitoring tool, which may also describe every name that no rule denies.
-    pub fn observer(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
-        self.admit(namespace, name, Client { is_visitor: true, is_observer: true, ..Client::default() })
+    /// A user without a login, such as the owner of an object, as an [`Admission::Member`].
+    pub fn principal(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
+        self.enter(namespace, name, None, Admission::Member)
+    }
+
+    /// Like `principal`, as an [`Admission::Visitor`].
+    pub fn visitor(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
+        self.enter(namespace, name, None, Admission::Visitor)
+    }
+
+    /// Like `principal`, as [`Admission::Certified`].
+    pub fn certified(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
+        self.enter(namespace, name, None, Admission::Certified)
     }
 
     /// The rights of an object's owner, who may have a certificate in place of an account. `None` for a disabled user.
@@ -269,21 +340,23 @@ impl Access {
     }
 
     pub(super) fn admit(&self, namespace: NamespaceId, name: &str, client: Client) -> Option<Principal> {
-        let (name, account) = match self.users.get_key_value(name) {
-            Some((_, account)) if is_disabled(account) => return None,
-            Some((name, account)) => (name.clone(), Some(&**account)),
-            None if client.needs_no_account => (Arc::from(name), None),
-            None => return None,
+        let stored_name = self.users.get_key_value(name).map(|(name, _)| name.clone());
+        let authority = match stored_name {
+            None if client.needs_no_account && !is_external(name) => {
+                Authority { account: None, entitlements: client.entitlements.clone() }
+            }
+            _ => self.authority(name, client.entitlements.as_ref())?,
         };
+        let name = stored_name.unwrap_or_else(|| name.into());
         if namespace == system::NAMESPACE {
             let reader = User { name, expressions: Arc::new(Expressions::reading()), client, ..User::default() };
-            return account.is_some_and(is_administrator).then(|| Principal::User(Arc::new(reader)));
+            return authority.is_administrator().then(|| Principal::User(Arc::new(reader)));
         }
         let granted = self.grants.get(&(namespace, name.clone()));
-        let user = User {
+        let mut user = User {
             name: name.clone(),
-            is_administrator: account.is_some_and(is_administrator),
-            is_superuser: account.is_some_and(is_superuser),
+            is_administrator: authority.is_administrator(),
+            is_superuser: authority.account.is_some_and(is_superuser),
             is_unchecked: false,
             no_sources: None,
             expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
@@ -292,9 +365,39 @@ impl Access {
             copies: self.copies_in(namespace),
             client,
         };
-        let has_rights = granted.is_some_and(|granted| granted.grant.names.is_some()) || user.has_allowing_rule();
+        self.add_roles_and_entitlements(&mut user, namespace, &authority);
+        let has_rights = granted.is_some_and(|granted| granted.grant.names.is_some())
+            || user.expressions.role.is_some()
+            || !user.expressions.scopes.is_empty()
+            || user.has_allowing_rule();
         let needs_none = (user.is_superuser || user.client.is_visitor) && self.home_shards.get(namespace).is_some();
         (has_rights || needs_none).then(|| Principal::User(Arc::new(user)))
+    }
+
+    fn add_roles_and_entitlements(&self, user: &mut User, id: NamespaceId, authority: &Authority<'_>) {
+        let Some(here) = self.namespace_name(id).map(|name| &**name) else { return };
+        let roles = authority.bindings().filter(|binding| binding.namespace.as_ref().is_none_or(|only| only == here));
+        let role = roles.map(|binding| binding.role).max();
+        if role > user.expressions.role {
+            Arc::make_mut(&mut user.expressions).role = role;
+        }
+        let mut own_rules = RuleSet::default();
+        for entitlement in authority.entitled() {
+            match entitlement {
+                Entitlement::Scope { permission, namespace, name, key } if model::glob::matches(&namespace, here) => {
+                    let [name, key] = [name, key].map(|pattern| Pattern::glob(&pattern.replace("{vhost}", here)));
+                    Arc::make_mut(&mut user.expressions).add_scope(Scope { permission, name, key });
+                }
+                Entitlement::Rule { namespace, rule } if namespace == here => {
+                    own_rules = own_rules.with(Arc::new(rule))
+                }
+                Entitlement::Alias(name) => user.rules.extend(self.rule_set(id, &name).cloned()),
+                Entitlement::Scope { .. } | Entitlement::Rule { .. } | Entitlement::Tag(_) | Entitlement::Role(_) => {}
+            }
+        }
+        if own_rules.count() > 0 {
+            user.rules.push(Arc::new(own_rules));
+        }
     }
 
     fn apply_rule(&mut self, namespace: NamespaceId, rule: Arc<Rule>, exists: bool) {
@@ -316,8 +419,10 @@ impl Access {
                 // A replica may see the removal and the new creation of a name as one change.
                 if let Some(before) = self.namespaces.get(&name).filter(|before| before.id != namespace.id) {
                     self.home_shards.remove(before.id);
+                    self.namespace_names.remove_mut(&before.id);
                 }
                 self.home_shards.insert(namespace.id, namespace.shard);
+                self.namespace_names.insert_mut(namespace.id, name.clone());
                 self.namespaces.insert_mut(name, Arc::new(namespace));
             }
             (AuthEntryKey::User(name), Some(AuthEntry::User(account))) => {
@@ -325,6 +430,10 @@ impl Access {
             }
             (AuthEntryKey::Grant(namespace, user), Some(AuthEntry::Grant(grant))) => {
                 self.has_key_grants |= !grant.keys.is_empty();
+                match grant.role {
+                    Some(role) => self.roles.insert_mut((user.clone(), namespace), role),
+                    None => drop(self.roles.remove_mut(&(user.clone(), namespace))),
+                }
                 // The registry validated the grant. A pattern that only a newer version accepts grants nothing.
                 let expressions = Arc::new(Expressions::compile(&user, &grant).unwrap_or_default());
                 self.grants.insert_mut((namespace, user), Arc::new(CompiledGrant { grant, expressions }));
@@ -336,17 +445,22 @@ impl Access {
             }
             (AuthEntryKey::Quota(subject, measure), None) => self.quotas.set(subject, measure, None),
             (AuthEntryKey::Document(kind, name), Some(AuthEntry::Document(text))) => {
+                self.has_key_grants |= *kind == *entitlements::LEASES;
                 self.documents.put(kind, name, text)
             }
             (AuthEntryKey::Document(kind, name), None) => self.documents.remove(kind, name),
             (AuthEntryKey::Namespace(name), None) => {
                 if let Some(namespace) = self.namespaces.get(&name) {
                     self.home_shards.remove(namespace.id);
+                    self.namespace_names.remove_mut(&namespace.id);
                 }
                 self.namespaces.remove_mut(&name);
             }
             (AuthEntryKey::User(name), None) => drop(self.users.remove_mut(&name)),
-            (AuthEntryKey::Grant(namespace, user), None) => drop(self.grants.remove_mut(&(namespace, user))),
+            (AuthEntryKey::Grant(namespace, user), None) => {
+                self.roles.remove_mut(&(user.clone(), namespace));
+                self.grants.remove_mut(&(namespace, user));
+            }
             _ => {}
         }
     }
@@ -400,7 +514,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
 }
 
 pub fn is_administrator(account: &UserDefinition) -> bool {
-    account.tags.iter().any(|tag| [ADMINISTRATOR, SUPERUSER].contains(&&**tag))
+    Authority { account: Some(account), entitlements: None }.is_administrator()
 }
 
 pub fn is_disabled(account: &UserDefinition) -> bool {

@@ -5,6 +5,7 @@
 
 use super::access::Access;
 use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings, UserDefinition};
+use super::roles::Role;
 use super::rule::{Names, Rule};
 use crate::telemetry::refusal::Values;
 use model::NamespaceId;
@@ -48,7 +49,10 @@ pub(super) fn describe(
 
 fn value_words(entry: &AuthEntry) -> Option<String> {
     match entry {
-        AuthEntry::User(account) => Some(format!("tags {:?}", account.tags)),
+        AuthEntry::User(account) => {
+            let role = Role::of(account).map(|role| format!(", role {}", role.name())).unwrap_or_default();
+            Some(format!("tags {:?}{role}", account.tags))
+        }
         AuthEntry::Grant(grant) => Some(grant_words(grant)),
         AuthEntry::Quota(amount) => Some(amount.get().to_string()),
         AuthEntry::Namespace(_) | AuthEntry::NamespaceNext(_) | AuthEntry::Rule | AuthEntry::Document(_) => None,
@@ -76,7 +80,7 @@ fn grant_words(grant: &Grant) -> String {
         names.map(|names| format!("configure {:?}, write {:?}, read {:?}", names.change, names.write, names.read));
     let keys =
         grant.keys.iter().map(|keys| format!("keys of {}: write {:?}, read {:?}", keys.topic, keys.write, keys.read));
-    names.chain(keys).collect::<Vec<_>>().join("; ")
+    names.chain(keys).chain(grant.role.map(|role| format!("role {}", role.name()))).collect::<Vec<_>>().join("; ")
 }
 
 fn rule_words(rule: &Rule, words: &[KeyWords]) -> String {

@@ -22,7 +22,10 @@ type Key = (Arc<str>, Arc<str>);
 
 /// A snapshot of all documents. A clone is O(1). A text may hold secrets, so never log this table.
 #[derive(Clone, Debug, Default)]
-pub struct Documents(RedBlackTreeMapSync<Key, Arc<str>>);
+pub struct Documents {
+    texts: RedBlackTreeMapSync<Key, Arc<str>>,
+    bytes_by_kind: RedBlackTreeMapSync<Arc<str>, usize>,
+}
 
 /// Returns the change that stores a document. Without a `text`, the change removes the document.
 pub fn change(kind: &str, name: &str, text: Option<&str>) -> (AuthEntryKey, Option<AuthEntry>) {
@@ -31,12 +34,12 @@ pub fn change(kind: &str, name: &str, text: Option<&str>) -> (AuthEntryKey, Opti
 
 impl Documents {
     pub fn get(&self, kind: &str, name: &str) -> Option<&Arc<str>> {
-        self.0.get(&(Arc::from(kind), Arc::from(name)))
+        self.texts.get(&(Arc::from(kind), Arc::from(name)))
     }
 
     /// The names and texts of one kind, sorted by name.
     pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<str>)> {
-        let documents = self.0.range((Arc::from(kind), Arc::from(""))..);
+        let documents = self.texts.range((Arc::from(kind), Arc::from(""))..);
         documents.map_while(move |((there, name), text)| (**there == *kind).then_some((name, text)))
     }
 
@@ -46,26 +49,35 @@ impl Documents {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = AuthEntryKey> {
-        self.0.keys().map(|(kind, name)| AuthEntryKey::Document(kind.clone(), name.clone()))
+        self.texts.keys().map(|(kind, name)| AuthEntryKey::Document(kind.clone(), name.clone()))
     }
 
     pub(super) fn put(&mut self, kind: Arc<str>, name: Arc<str>, text: Arc<str>) {
-        self.0.insert_mut((kind, name), text);
+        self.bytes_by_kind.insert_mut(kind.clone(), self.bytes_without(&kind, &name) + row_bytes(&name, &text));
+        self.texts.insert_mut((kind, name), text);
     }
 
     pub(super) fn remove(&mut self, kind: Arc<str>, name: Arc<str>) {
-        self.0.remove_mut(&(kind, name));
+        self.bytes_by_kind.insert_mut(kind.clone(), self.bytes_without(&kind, &name));
+        self.texts.remove_mut(&(kind, name));
+    }
+
+    /// The size of all other documents of the kind.
+    fn bytes_without(&self, kind: &str, name: &str) -> usize {
+        self.bytes_by_kind.get(kind).map_or(0, |all| all - self.get(kind, name).map_or(0, |text| row_bytes(name, text)))
     }
 
     /// Checks the names, and that the kind has room for this text in place of the document's present text.
-    pub(super) fn check(&self, kind: &str, name: &str, text: &str) -> Result<(), String> {
+    pub fn check(&self, kind: &str, name: &str, text: &str) -> Result<(), String> {
         check_name(kind)?;
         check_name(name)?;
-        let bytes = |name: &str, text: &str| ROW_BYTES + name.len() + text.len();
-        let others = self.of_kind(kind).filter(|(other, _)| ***other != *name);
-        if others.map(|(name, text)| bytes(name, text)).sum::<usize>() + bytes(name, text) > KIND_BYTES_MAX {
+        if self.bytes_without(kind, name) + row_bytes(name, text) > KIND_BYTES_MAX {
             return Err(format!("the limit of {KIND_BYTES_MAX} bytes for all documents of the kind {kind} is reached"));
         }
         Ok(())
     }
+}
+
+fn row_bytes(name: &str, text: &str) -> usize {
+    ROW_BYTES + name.len() + text.len()
 }

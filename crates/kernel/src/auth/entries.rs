@@ -13,12 +13,14 @@
 //! 2 | name text                                user: credentials list { text }, tags list { text }, settings as above
 //! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, default topic },
 //!                                              keys list { topic text, write text, read text }
+//!                                              The first byte also has 2 for a viewer, or 4 for a developer.
 //! 8 | namespace id u64 BE | rule (`rule.rs`)   empty
 //! 12 | subject and measure                     one quota, as `quotas.rs` lays it out
 //! 13 | kind text | name text                   document: text
 //! ```
 
 use super::quotas::{self, Amount, Measure, Subject};
+use super::roles::Role;
 use super::rule::Rule;
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
@@ -33,6 +35,10 @@ const GRANT: u8 = 3;
 const RULE: u8 = 8;
 const QUOTA: u8 = 12;
 const DOCUMENT: u8 = 13;
+/// The flags of a grant.
+const HAS_NAMES: u8 = 1;
+const VIEWER: u8 = 2;
+const DEVELOPER: u8 = 4;
 
 /// Opaque setting values by name.
 pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
@@ -64,6 +70,8 @@ pub struct Grant {
     pub names: Option<NameGrant>,
     /// Sorted by topic, one entry per topic.
     pub keys: Vec<KeyGrant>,
+    /// A viewer or a developer. Needs format 5.
+    pub role: Option<Role>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,8 +201,9 @@ impl AuthEntry {
             }
             AuthEntry::Rule => {}
             AuthEntry::Document(text) => put_text(&mut out, text),
-            AuthEntry::Grant(Grant { names, keys }) => {
-                out.push(u8::from(names.is_some()));
+            AuthEntry::Grant(Grant { names, keys, role }) => {
+                let role = role.map_or(0, |role| if role == Role::Viewer { VIEWER } else { DEVELOPER });
+                out.push(u8::from(names.is_some()) | role);
                 if let Some(names) = names {
                     [&names.change, &names.write, &names.read, &names.nameless_topic]
                         .into_iter()
@@ -228,7 +237,14 @@ impl AuthEntry {
             AuthEntryKey::Rule(..) => AuthEntry::Rule,
             AuthEntryKey::Document(..) => AuthEntry::Document(fields.text()),
             AuthEntryKey::Grant(..) => {
-                let names = match fields.u8() {
+                let flags = fields.u8();
+                let role = match flags & !HAS_NAMES {
+                    0 => None,
+                    VIEWER => Some(Role::Viewer),
+                    DEVELOPER => Some(Role::Developer),
+                    _ => return None,
+                };
+                let names = match flags & HAS_NAMES {
                     0 => None,
                     _ => Some(NameGrant {
                         change: fields.text(),
@@ -240,7 +256,7 @@ impl AuthEntry {
                 let keys = (0..fields.count(3))
                     .map(|_| KeyGrant { topic: fields.text(), write: fields.text(), read: fields.text() })
                     .collect();
-                AuthEntry::Grant(Grant { names, keys })
+                AuthEntry::Grant(Grant { names, keys, role })
             }
         };
         fields.end().ok().map(|()| entry)
@@ -292,7 +308,7 @@ mod tests {
             (AuthEntryKey::Document("kind".into(), "name".into()), AuthEntry::Document("{}".into())),
             (
                 AuthEntryKey::Grant(NamespaceId(258), "guest".into()),
-                AuthEntry::Grant(Grant { names: Some(names), keys }),
+                AuthEntry::Grant(Grant { names: Some(names), keys, role: Some(Role::Developer) }),
             ),
             (AuthEntryKey::Grant(NamespaceId(0), "".into()), AuthEntry::Grant(Grant::default())),
         ] {

@@ -467,6 +467,7 @@ impl<'a> View<'a> {
             }
             (key @ AuthEntryKey::User(_), AuthEntry::User(mut account)) => {
                 account.settings.get(FIRST_SITE)?;
+                account.settings.remove(super::roles::ROLE_SETTING);
                 account.tags.retain(|tag| ![ADMINISTRATOR, SUPERUSER].contains(&&**tag));
                 let default = account.settings.get(NAMESPACE_SETTING).map_or(DEFAULT_NAMESPACE, |name| &**name);
                 if default == primary_name && *primary_name != *self.name {
@@ -590,7 +591,7 @@ mod tests {
         let names = NameGrant { change: "".into(), write: ".*".into(), read: "".into(), nameless_topic: "".into() };
         (
             AuthEntryKey::Grant(namespace, user.into()),
-            Some(AuthEntry::Grant(Grant { names: Some(names), keys: Vec::new() })),
+            Some(AuthEntry::Grant(Grant { names: Some(names), ..Grant::default() })),
         )
     }
 

@@ -11,6 +11,7 @@ pub mod access;
 mod audit;
 mod caller;
 pub mod documents;
+pub mod entitlements;
 pub mod entries;
 pub mod home_shards;
 mod key_filter;
@@ -21,15 +22,17 @@ mod pattern;
 pub mod quotas;
 pub mod registry;
 mod rights;
+pub mod roles;
 mod rule;
 mod rule_set;
 mod sender;
 mod sources;
 pub mod views;
 
-pub use access::Access;
+pub use access::{Access, Admission};
 pub use audit::KeyWords;
 pub use caller::Caller;
+pub use entitlements::Entitlements;
 pub use key_filter::key_matches;
 pub use network::Network;
 pub use pattern::{Pattern, PatternError};
@@ -109,6 +112,30 @@ impl Principal {
         user.client.id.as_deref()
     }
 
+    /// The rights that the client's login has brought along.
+    pub fn entitlements(&self) -> Option<&Entitlements> {
+        let Principal::User(user) = self else { return None };
+        user.client.entitlements.as_ref()
+    }
+
+    /// Replaces the entitlements after a renewed login. They count from the next [`Access::renewed`].
+    #[must_use]
+    pub fn with_entitlements(self, entitlements: Option<Entitlements>) -> Principal {
+        self.edited(|user| user.client.entitlements = entitlements)
+    }
+
+    /// The user's strongest role in its namespace.
+    pub fn role(&self) -> Option<roles::Role> {
+        let Principal::User(user) = self else { return None };
+        user.expressions.role
+    }
+
+    /// True if the action is allowed on every name of the kind. Otherwise a list may hide objects from the principal.
+    pub fn may_use_all(&self, kind: Kind, action: Action) -> bool {
+        let Principal::User(user) = self else { return true };
+        user.may_use_all(kind, action)
+    }
+
     /// Adds the client's address. Without an address, a rule with a source always denies and never allows.
     #[must_use]
     pub fn with_address(self, address: IpAddr) -> Principal {
@@ -136,6 +163,8 @@ impl Principal {
             true => ("rule", "a rule denies"),
             false => ("permission", "the user lacks"),
         };
+        // A fetch needs only `Browse`, but the consumer behind the fetch is in need of `Read`.
+        let action = if action == Action::Browse { Action::Read } else { action };
         self.requester().refused(object, setting, format_args!("access denied: {cause} the right {action:?}"));
     }
 

@@ -29,6 +29,8 @@ pub enum Pattern {
     None,
     /// Names with this beginning. Most permissions have this form, which needs no regex engine.
     Prefix(Arc<str>),
+    /// Whole names in which `*` stands for any text.
+    Glob(Arc<str>),
     Expression(Arc<Regex>),
     /// Names that match the first expression but not the second.
     Except(Arc<Regex>, Arc<Regex>),
@@ -60,6 +62,10 @@ impl Pattern {
     /// The expression is malformed, unsupported or too large.
     pub fn filter(text: &str) -> Result<Pattern, PatternError> {
         Pattern::within(text, FILTER_BYTES_MAX)
+    }
+
+    pub(super) fn glob(text: &str) -> Pattern {
+        if text == "*" { Pattern::Any } else { Pattern::Glob(text.into()) }
     }
 
     fn within(text: &str, bytes_max: usize) -> Result<Pattern, PatternError> {
@@ -99,6 +105,7 @@ impl Pattern {
             Pattern::Any => true,
             Pattern::None => false,
             Pattern::Prefix(prefix) => name.starts_with(prefix.as_bytes()),
+            Pattern::Glob(glob) => str::from_utf8(name).is_ok_and(|name| model::glob::matches(glob, name)),
             Pattern::Expression(regex) => regex.is_match(name),
             Pattern::Except(then, not) => then.is_match(name) && !not.is_match(name),
             Pattern::LookAround(expression) => expression.matches(name),
@@ -154,7 +161,7 @@ impl PartialEq for Pattern {
     fn eq(&self, other: &Pattern) -> bool {
         match (self, other) {
             (Pattern::Any, Pattern::Any) | (Pattern::None, Pattern::None) => true,
-            (Pattern::Prefix(one), Pattern::Prefix(other)) => one == other,
+            (Pattern::Prefix(one), Pattern::Prefix(other)) | (Pattern::Glob(one), Pattern::Glob(other)) => one == other,
             (Pattern::Expression(one), Pattern::Expression(other)) => one.as_str() == other.as_str(),
             (Pattern::Except(then, not), Pattern::Except(other_then, other_not)) => {
                 then.as_str() == other_then.as_str() && not.as_str() == other_not.as_str()
@@ -173,6 +180,7 @@ impl fmt::Debug for Pattern {
             Pattern::Any => f.write_str("any"),
             Pattern::None => f.write_str("none"),
             Pattern::Prefix(prefix) => write!(f, "prefix {prefix:?}"),
+            Pattern::Glob(glob) => write!(f, "glob {glob:?}"),
             Pattern::Expression(regex) => write!(f, "/{}/", regex.as_str()),
             Pattern::Except(then, not) => write!(f, "/{}/ and not /{}/", then.as_str(), not.as_str()),
             Pattern::LookAround(expression) => write!(f, "/{}/", expression.text),

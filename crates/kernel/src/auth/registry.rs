@@ -13,6 +13,7 @@
 //! Bounds: `ENTRIES_MAX` entries of `ENTRY_BYTES_MAX` each.
 
 use super::access::{Access, check_name, is_disabled};
+use super::entitlements::is_external;
 use super::entries::{AuthEntry, AuthEntryKey, Grant, Settings};
 use super::rights::Expressions;
 use super::{Action, AuthDecision, CopyOf, KeyWords, Kind, Names, OriginalOf, Pattern, Resource, Rule, audit};
@@ -330,6 +331,11 @@ impl Registry {
             (AuthEntryKey::Document(kind, name), AuthEntry::Document(text)) => {
                 self.access.documents.check(kind, name, text)?
             }
+            (AuthEntryKey::User(name), AuthEntry::User(account))
+                if is_external(name) && !account.credentials.is_empty() =>
+            {
+                return Err(format!("{name:?} names an external user, who can have no password, key or token here"));
+            }
             (AuthEntryKey::User(name), AuthEntry::User(_)) => check_name(name)?,
             (AuthEntryKey::Grant(namespace, user), AuthEntry::Grant(grant)) => {
                 if !self.access.namespaces().any(|(_, there)| there.id == *namespace) {
@@ -538,7 +544,7 @@ mod tests {
 
     fn grant(namespace: u64, user: &str, write: &str) -> Change {
         let names = NameGrant { change: "".into(), write: write.into(), read: "".into(), nameless_topic: "".into() };
-        let grant = Grant { names: Some(names), keys: Vec::new() };
+        let grant = Grant { names: Some(names), ..Grant::default() };
         (AuthEntryKey::Grant(NamespaceId(namespace), user.into()), Some(AuthEntry::Grant(grant)))
     }
 

@@ -7,15 +7,17 @@
 //! 2. A rule that denies wins over everything else, and also covers the broker's copies (`sources.rs`, [`Original`]).
 //! 3. A denial by default does the same, unless a rule allows a narrower name or the name is [`Resource::Attached`].
 //!    For reading, the whole name of a copy counts as such a narrower name.
-//! 4. A rule that allows, or a matching expression of the user's grant, allows.
+//! 4. A rule that allows, a matching expression of the user's grant, a role or a scope of the login allows.
 //! 5. Everything else is denied.
 //!
 //! Sources: Kafka's `StandardAuthorizer` for rules, RabbitMQ's access control guide for expressions, RocketMQ's ACL 2.0
 //! for denials by default.
 
+use super::entitlements::{self, Entitlements, Permission};
 use super::entries::Grant;
 use super::key_filter::{self, Variables, Wanted};
 use super::pattern::{Pattern, PatternError};
+use super::roles::Role;
 use super::rule::{Action, AuthDecision, Kind, Names, Rule};
 use super::rule_set::{ALLOWED_BY_NAME, RuleSet, Strength};
 use super::sources::{Copies, NoSources};
@@ -187,7 +189,7 @@ impl<'a> Resource<'a> {
     pub(super) fn touches_own_topic(self, action: Action) -> bool {
         let is_own = |name| crate::api::system::owns(crate::api::system::NAMESPACE, name);
         match (action, self) {
-            (Action::Read | Action::Describe | Action::DescribeSettings, _) => false,
+            (Action::Read | Action::Browse | Action::Describe | Action::DescribeSettings, _) => false,
             (_, Resource::Queue { name, .. }) => is_own(name),
             (Action::Write, _) => true,
             (_, Resource::Attached { name, .. }) => is_own(name),
@@ -299,10 +301,13 @@ pub(super) struct Client {
     pub owns_nothing: bool,
     /// The names of the protocol and of the vhost.
     pub labels: Option<(Cow<'static, str>, Arc<str>)>,
+    /// [`super::Caller`] encodes this field apart, so that the other fields keep the encoding of link version 9.
+    #[borsh(skip)]
+    pub entitlements: Option<Entitlements>,
 }
 
-/// A compiled [`Grant`].
-#[derive(Debug, Default, PartialEq, Eq)]
+/// A compiled [`Grant`], together with the role and the scopes that a login adds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Expressions {
     change: Pattern,
     write: Pattern,
@@ -310,10 +315,20 @@ pub(super) struct Expressions {
     /// The name under which the expressions match the default topic.
     nameless_topic: Arc<str>,
     keys: Vec<KeyExpressions>,
+    pub role: Option<Role>,
+    pub scopes: Vec<Scope>,
+}
+
+/// An [`entitlements::Entitlement::Scope`] that matches the user's namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Scope {
+    pub permission: Permission,
+    pub name: Pattern,
+    pub key: Pattern,
 }
 
 /// Key expressions only restrict. A topic without key expressions permits every key.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyExpressions {
     topic: Arc<str>,
     write: Pattern,
@@ -324,14 +339,15 @@ impl Expressions {
     /// # Errors
     /// The grant contains an invalid regular expression.
     pub fn compile(user: &str, grant: &Grant) -> Result<Expressions, PatternError> {
-        let mut compiled = Expressions::default();
+        let mut compiled = Expressions { role: grant.role, ..Expressions::default() };
         if let Some(names) = &grant.names {
             compiled.change = Pattern::expression(&names.change)?;
             compiled.write = Pattern::expression(&names.write)?;
             compiled.read = Pattern::expression(&names.read)?;
             compiled.nameless_topic = names.nameless_topic.clone();
         }
-        let expand = |text: &str| Pattern::expression(&text.replace("{username}", &regex::escape(user)));
+        let expand =
+            |text: &str| Pattern::expression(&text.replace("{username}", &regex::escape(entitlements::username(user))));
         for key in &grant.keys {
             let write = expand(&key.write)?;
             let read = expand(&key.read)?;
@@ -348,36 +364,70 @@ impl Expressions {
         Expressions { change: Pattern::None, write: Pattern::None, ..Expressions::everything() }
     }
 
+    pub fn add_scope(&mut self, scope: Scope) {
+        // Scopes are RabbitMQ's, and so is their name for the default topic.
+        self.nameless_topic = "amq.default".into();
+        self.scopes.push(scope);
+    }
+
     /// True if an expression that governs `action` passes `test`.
     fn any(&self, action: Action, test: impl Fn(&Pattern) -> bool) -> bool {
-        match action {
-            Action::Read => test(&self.read),
-            Action::Write => test(&self.write),
-            Action::Describe => test(&self.write) || test(&self.read) || test(&self.change),
-            Action::Create | Action::Delete | Action::Alter | Action::DescribeSettings | Action::AlterSettings => {
-                test(&self.change)
-            }
-            Action::Replicate | Action::InitProducer => false,
-        }
+        self.any_stored(action, &test) || self.scopes_for(action).any(|scope| test(&scope.name))
+    }
+
+    #[inline]
+    fn any_stored(&self, action: Action, test: &impl Fn(&Pattern) -> bool) -> bool {
+        (Permission::Write.covers(action) && test(&self.write))
+            || (Permission::Read.covers(action) && test(&self.read))
+            || (Permission::Configure.covers(action) && test(&self.change))
+            || (self.role.is_some_and(|role| role.allows(action)) && test(&Pattern::Any))
+    }
+
+    fn scopes_for(&self, action: Action) -> impl Iterator<Item = &Scope> {
+        self.scopes.iter().filter(move |scope| scope.permission.covers(action))
     }
 
     fn allow(&self, name: &str, action: Action) -> bool {
         self.any(action, |pattern| pattern.matches(name.as_bytes()))
     }
 
-    fn permitted_keys(&self, topic: &str, action: Action) -> &Pattern {
-        match (self.keys.iter().find(|keys| *keys.topic == *topic), action) {
-            (Some(keys), Action::Write) => &keys.write,
-            (Some(keys), Action::Read) => &keys.read,
-            _ => &Pattern::Any,
+    /// False if every topic permits every key.
+    #[inline]
+    fn may_limit_keys(&self) -> bool {
+        !self.keys.is_empty() || self.scopes.iter().any(|scope| !is_any(&scope.key))
+    }
+
+    fn permits_key(&self, topic: &str, action: Action, key: &[u8]) -> bool {
+        !self.may_limit_keys() || self.permits(topic, action, |pattern| pattern.matches(key))
+    }
+
+    fn permits_all_keys(&self, topic: &str, action: Action) -> bool {
+        !self.may_limit_keys() || self.permits(topic, action, is_any)
+    }
+
+    /// The grant's key expression must pass `test`. Where only scopes allow the topic, so must the key of one of them.
+    fn permits(&self, topic: &str, action: Action, test: impl Fn(&Pattern) -> bool) -> bool {
+        if !action.reads() && action != Action::Write {
+            return true;
         }
+        let stored = self.keys.iter().find(|keys| *keys.topic == *topic);
+        let names_topic = |pattern: &Pattern| pattern.matches(topic.as_bytes());
+        let mut scopes = self.scopes_for(action).filter(|scope| names_topic(&scope.name)).peekable();
+        stored.is_none_or(|keys| test(if action.reads() { &keys.read } else { &keys.write }))
+            && (scopes.peek().is_none()
+                || scopes.any(|scope| test(&scope.key))
+                || self.any_stored(action, &names_topic))
     }
 }
 
+fn is_any(pattern: &Pattern) -> bool {
+    matches!(pattern, Pattern::Any)
+}
+
 impl User {
-    /// True if the user entered through [`super::Access::certified`].
+    /// True for an external user, and for a user who entered through [`super::Access::certified`].
     pub fn needs_no_account(&self) -> bool {
-        self.client.needs_no_account
+        self.client.needs_no_account || entitlements::is_external(&self.name)
     }
 
     /// The caller has already checked the namespace.
@@ -385,7 +435,7 @@ impl User {
         if self.is_superuser || (self.is_unchecked && !matches!(resource, Resource::Alias { .. })) {
             return true;
         }
-        let may_have_limits = !self.rules.is_empty() || !self.expressions.keys.is_empty();
+        let may_have_limits = !self.rules.is_empty() || self.expressions.may_limit_keys();
         if may_have_limits && resource.topic().is_some_and(|name| self.is_closed_copy(name, action)) {
             return false;
         }
@@ -409,7 +459,7 @@ impl User {
             Resource::Alias { topic, key, .. } => {
                 self.strongest(Kind::Topic, topic, action).is_none_or(|(_, verdict)| verdict != AuthDecision::Deny)
                     && !self.has_key_rule(AuthDecision::Deny, topic, Wanted::Key(key), action)
-                    && self.expressions.permitted_keys(topic, action).matches(key)
+                    && self.expressions.permits_key(topic, action, key)
             }
             Resource::Attached { name, .. } if action == Action::Create => self.may_create_by_use(name),
             Resource::Attached { name, .. } => self.may_filter(name, action),
@@ -438,15 +488,29 @@ impl User {
 
     /// True if the user may configure, write and read every name and key of its namespace.
     pub(super) fn has_every_right(&self) -> bool {
-        let Expressions { change, write, read, keys, .. } = &*self.expressions;
         let has_denial = self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict != AuthDecision::Allow);
-        let is_granted = [change, write, read].iter().all(|pattern| **pattern == Pattern::Any) && keys.is_empty();
+        let is_granted = [Action::Create, Action::Write, Action::Read]
+            .into_iter()
+            .all(|action| self.expressions.any(action, is_any))
+            && !self.expressions.may_limit_keys();
         self.is_superuser || self.is_unchecked || (is_granted && !has_denial)
+    }
+
+    /// See [`super::Principal::may_use_all`].
+    pub(super) fn may_use_all(&self, kind: Kind, action: Action) -> bool {
+        let rules = || {
+            let all = self.rules.iter().flat_map(|set| set.iter());
+            all.filter(move |rule| rule.kind == kind && rule.applies(action, self.client.address))
+        };
+        let is_granted = self.expressions.any(action, is_any)
+            || (action == Action::Describe && self.client.is_observer)
+            || rules().any(|rule| rule.names == Names::Any);
+        self.is_superuser || self.is_unchecked || (is_granted && rules().all(|it| it.verdict == AuthDecision::Allow))
     }
 
     /// See [`super::Principal::has_limits`].
     pub(super) fn has_limits(&self) -> bool {
-        !self.expressions.keys.is_empty() || self.rules.iter().any(|set| set.denies_some_topic())
+        self.expressions.may_limit_keys() || self.rules.iter().any(|set| set.denies_some_topic())
     }
 
     /// True if a rule allows anything at all.
@@ -460,7 +524,8 @@ impl User {
 
     /// True if the name may hold a record that the user's limits withhold under the record's first name.
     pub(super) fn is_closed_copy(&self, name: &str, action: Action) -> bool {
-        matches!(action, Action::Read | Action::Write) && self.has_limited_source(name, self.original_of(name), action)
+        matches!(action, Action::Read | Action::Browse | Action::Write)
+            && self.has_limited_source(name, self.original_of(name), action)
     }
 
     fn has_limited_source(&self, name: &str, original: Option<Original<'_>>, action: Action) -> bool {
@@ -478,7 +543,7 @@ impl User {
 
     /// Stored sources limit only readers, because a record that a client writes to such a copy reaches no source.
     fn stored_sources(&self, name: &str, action: Action) -> impl Iterator<Item = &str> {
-        let sources = if action == Action::Read { self.copies.get(name) } else { None };
+        let sources = if action.reads() { self.copies.get(name) } else { None };
         sources.into_iter().flatten().map(|(source, _)| &**source)
     }
 
@@ -512,7 +577,7 @@ impl User {
 
     /// The denials of other topics that follow their records to the copy `name`.
     fn denials_behind(&self, name: &str, action: Action) -> Denials {
-        let is_named = action == Action::Read && self.strongest(Kind::Topic, name, action) == Some(ALLOWED_BY_NAME);
+        let is_named = action.reads() && self.strongest(Kind::Topic, name, action) == Some(ALLOWED_BY_NAME);
         if is_named { Denials::Firm } else { Denials::All }
     }
 
@@ -543,13 +608,14 @@ impl User {
         };
         self.topic_rules(action).any(limits)
             || self.expressions.keys.iter().any(|keys| self.is_limited_on(&keys.topic, action, denials))
+            || self.expressions.scopes_for(action).any(|scope| !is_any(&scope.key))
     }
 
     /// True if a denial or a key expression withholds any record of the topic.
     fn is_limited_on(&self, topic: &str, action: Action, denials: Denials) -> bool {
         self.strongest(Kind::Topic, topic, action).is_some_and(|(_, verdict)| denials.include(verdict))
             || self.has_key_rule(AuthDecision::Deny, topic, Wanted::Some(b"#"), action)
-            || *self.expressions.permitted_keys(topic, action) != Pattern::Any
+            || !self.expressions.permits_all_keys(topic, action)
     }
 
     /// Both kinds of denial yield [`AuthDecision::Deny`].
@@ -581,13 +647,13 @@ impl User {
     }
 
     fn may_use_topic(&self, name: &str, action: Action) -> bool {
-        let has_all_keys = matches!(self.expressions.permitted_keys(name, action), Pattern::Any);
+        let has_all_keys = self.expressions.permits_all_keys(name, action);
         (has_all_keys && self.may_use_route(name, action))
             || (action == Action::Create && self.has_namespace_rule(Action::Create))
     }
 
     fn may_use_route(&self, name: &str, action: Action) -> bool {
-        let moves_records = matches!(action, Action::Read | Action::Write);
+        let moves_records = matches!(action, Action::Read | Action::Browse | Action::Write);
         self.may_use(Kind::Topic, name, action)
             && !(moves_records && self.has_key_rule(AuthDecision::Deny, name, Wanted::Some(b"#"), action))
     }
@@ -611,7 +677,7 @@ impl User {
         }
         let has_topic =
             whole_topic.map_or_else(|| self.expressions.allow(topic, action), |one| one == AuthDecision::Allow);
-        (has_topic && self.expressions.permitted_keys(topic, action).matches(text))
+        (has_topic && self.expressions.permits_key(topic, action, text))
             || self.has_key_rule(AuthDecision::Allow, topic, wanted, action)
     }
 
@@ -619,7 +685,7 @@ impl User {
     fn withholds(&self, topic: &str, filter: &[u8], action: Action) -> bool {
         self.ruled(Kind::Topic, topic, action) == Some(AuthDecision::Deny)
             || self.has_key_rule(AuthDecision::Deny, topic, Wanted::Every(filter), action)
-            || !self.expressions.permitted_keys(topic, action).matches(filter)
+            || !self.expressions.permits_key(topic, action, filter)
     }
 
     /// True if a rule allows some keys of `wanted`, and has neither a wildcard nor a variable as its first word.
@@ -642,7 +708,11 @@ impl User {
         action: Action,
     ) -> impl Iterator<Item = &str> {
         let client_id = self.client.id.as_deref();
-        let variables = Variables { username: &self.name, client_id, unknown_matches: verdict == AuthDecision::Deny };
+        let variables = Variables {
+            username: entitlements::username(&self.name),
+            client_id,
+            unknown_matches: verdict == AuthDecision::Deny,
+        };
         self.rules.iter().flat_map(move |set| set.key_rules(topic)).filter_map(move |rule| {
             let Names::Keys { filter, .. } = &rule.names else { return None };
             let applies = rule.verdict == verdict && rule.applies(action, self.client.address);

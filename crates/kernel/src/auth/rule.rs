@@ -42,10 +42,13 @@ pub enum Action {
     Replicate = 8,
     /// Obtains a producer id. Applies to a namespace.
     InitProducer = 9,
+    /// Looks at messages and changes nothing: no lease, no acknowledgement and no committed offset. A rule on `Read`
+    /// covers this action too. Needs format 5.
+    Browse = 10,
 }
 
 impl Action {
-    pub const ALL: [Action; 10] = [
+    pub const ALL: [Action; 11] = [
         Action::Describe,
         Action::Read,
         Action::Write,
@@ -56,12 +59,19 @@ impl Action {
         Action::AlterSettings,
         Action::Replicate,
         Action::InitProducer,
+        Action::Browse,
     ];
+
+    /// True if the action reveals records.
+    #[inline]
+    pub(crate) fn reads(self) -> bool {
+        matches!(self, Action::Read | Action::Browse)
+    }
 
     /// True if allowing this action also allows `other`. Source: Kafka's `AclOperation`.
     fn implies(self, other: Action) -> bool {
         match self {
-            Action::Read | Action::Write | Action::Delete | Action::Alter => other == Action::Describe,
+            Action::Read | Action::Browse | Action::Write | Action::Delete | Action::Alter => other == Action::Describe,
             Action::AlterSettings => other == Action::DescribeSettings,
             _ => false,
         }
@@ -138,6 +148,9 @@ impl Rule {
             check_text("user", &self.user)?;
         }
         match (&self.names, self.kind, self.action) {
+            (_, kind, Some(Action::Browse)) if kind != Kind::Topic || self.verdict != AuthDecision::Allow => {
+                Err("browse can only be allowed, on topics and queues. To hide messages, deny read".to_owned())
+            }
             (Names::Any, ..) => Ok(()),
             (_, Kind::Namespace, _) => Err("a rule for the namespace takes no name".to_owned()),
             (Names::Literal(_) | Names::Keys { .. }, ..) if self.verdict == AuthDecision::DenyByDefault => {
@@ -147,9 +160,11 @@ impl Rule {
             (Names::Keys { filter, .. }, ..) if !key_filter::is_valid(filter) => {
                 Err("# must be the last word of a key filter".to_owned())
             }
-            (Names::Keys { topic, filter }, Kind::Topic, None | Some(Action::Read | Action::Write)) => {
-                check_text("name", topic).and_then(|()| check_text("key filter", filter))
-            }
+            (
+                Names::Keys { topic, filter },
+                Kind::Topic,
+                None | Some(Action::Read | Action::Browse | Action::Write),
+            ) => check_text("name", topic).and_then(|()| check_text("key filter", filter)),
             (Names::Keys { .. }, ..) => Err("a key filter applies only to reading and writing a topic".to_owned()),
         }
     }
@@ -157,8 +172,9 @@ impl Rule {
     /// True if the rule speaks about `action` by a client at `address`. An unknown address counts against the client.
     pub(super) fn applies(&self, action: Action, address: Option<IpAddr>) -> bool {
         let allows = self.verdict == AuthDecision::Allow;
-        self.action.is_none_or(|own| own == action || (allows && own.implies(action)))
-            && self.source.as_ref().is_none_or(|source| address.map_or(!allows, |address| source.contains(address)))
+        self.action.is_none_or(|own| {
+            own == action || (own == Action::Read && action.reads()) || (allows && own.implies(action))
+        }) && self.source.as_ref().is_none_or(|source| address.map_or(!allows, |address| source.contains(address)))
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

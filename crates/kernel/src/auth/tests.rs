@@ -20,7 +20,7 @@ fn tables(tags: &[&str], expression: Option<&str>, rules: &[Rule]) -> Access {
         NameGrant { change, write, read, nameless_topic: "the.default".into() }
     });
     let keys = vec![KeyGrant { topic: "events".into(), write: r"^{username}\.".into(), read: ".*".into() }];
-    access.apply(AuthEntryKey::Grant(HERE, "ann".into()), Some(AuthEntry::Grant(Grant { names, keys })));
+    access.apply(AuthEntryKey::Grant(HERE, "ann".into()), Some(AuthEntry::Grant(Grant { names, keys, role: None })));
     for (key, entry) in rules.iter().map(|rule| rule.put(HERE)) {
         assert_eq!(AuthEntryKey::decode(&key.encode()), Some(key.clone()));
         access.apply(key, entry);

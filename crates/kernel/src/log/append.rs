@@ -99,7 +99,8 @@ pub(crate) fn allowed(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
 /// Only an administrator or a mirror's user reads a topic that a mirror has set aside.
 #[cold]
 fn may_read_kept(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
-    let reads = ctx.namespace.0 == !hosted.namespace.0 && matches!(action, Action::Read | Action::Describe);
+    let reads =
+        ctx.namespace.0 == !hosted.namespace.0 && matches!(action, Action::Read | Action::Browse | Action::Describe);
     reads && (ctx.principal.has_every_right() || ctx.may(Resource::Node, Action::Read))
 }
 

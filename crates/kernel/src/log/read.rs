@@ -74,7 +74,7 @@ pub fn plan(
     ctx: &Ctx,
     read: &Read,
 ) -> Result<Source, ReadError> {
-    if !allowed(ctx, &partition.hosted, Action::Read)
+    if !allowed(ctx, &partition.hosted, Action::Browse)
         || (read.isolation == Isolation::Trimmed && !ctx.may(Resource::Node, Action::Alter))
     {
         return Err(ReadError::Denied);

@@ -91,7 +91,7 @@ fn administrator(settings: &Settings) -> Result<(&str, Vec<Arc<str>>), String> {
 async fn add(node: &Arc<Node>, name: &str, account: UserDefinition, mut changes: Vec<Change>) {
     let [change, write, read] = [".*"; 3].map(Arc::from);
     let names = NameGrant { change, write, read, nameless_topic: DEFAULT_EXCHANGE.into() };
-    let grant = Grant { names: Some(names), keys: Vec::new() };
+    let grant = Grant { names: Some(names), ..Grant::default() };
     changes.push((AuthEntryKey::User(name.into()), Some(AuthEntry::User(account))));
     changes.push((AuthEntryKey::Grant(NamespaceId::DEFAULT, name.into()), Some(AuthEntry::Grant(grant))));
     let nothing: Vec<Change> = changes.iter().map(|(key, _)| (key.clone(), None)).collect();

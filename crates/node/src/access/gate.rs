@@ -10,10 +10,12 @@
 //! - A connection counts once for each identity that the connection has used, even for a single request.
 //! - Every wrong proof gets its refusal after the same delay.
 
+use super::authentication::{self, Attempt, Validity, Verified};
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
 use super::failures::LoginFailure;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
-use super::{edits, grants, inbound, password_check, redrives};
+use super::{certificates, edits, grants, inbound, redrives};
+use crate::net::certificate::Subject;
 use crate::net::listener::Endpoint;
 use crate::net::mailbox::Checked;
 use crate::node::Node;
@@ -22,13 +24,15 @@ use contract::login::{self, DriverReply, DriverRequest, Mechanism, Proof, Refusa
 use contract::memory::{self, ClientMemory, Owner};
 use contract::users::{GUEST, NAMESPACE_SETTING};
 use kernel::Ctx;
+use kernel::auth::entitlements::{OIDC_PREFIX, is_external};
 use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use kernel::auth::{Access, Principal};
+use kernel::auth::{Access, Admission, Entitlements, Principal};
 use kernel::telemetry::refusal::Requester;
-use model::{ConnectionId, NamespaceId};
+use model::ConnectionId;
 use ops::admin::OPERATOR;
 use secrets::random;
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,21 +41,19 @@ const REFUSED: DriverReply = DriverReply::Refused(Refusal::Credentials);
 /// A proxy may sign for many users on one connection. Beyond this many identities, the oldest further slot is freed.
 const SLOTS_MAX: usize = 64;
 
-/// [`Access::principal`], [`Access::visitor`] or [`Access::certified`].
-type Admit = fn(&Access, NamespaceId, &str) -> Option<Principal>;
-
 pub struct Gate {
     connection: ConnectionId,
     peer: IpAddr,
     endpoint: Arc<Endpoint>,
     memory: ClientMemory,
-    /// The common name of the verified client certificate.
-    pub certificate: Option<Arc<str>>,
+    /// The subject of the verified client certificate.
+    pub certificate: Option<Box<Subject>>,
     identity: Option<Identity>,
     scram: Option<Box<Scram>>,
     is_busy: bool,
-    /// The claim whose password is being checked, and the purpose of the check.
-    checking: Option<Box<(Identity, Purpose)>>,
+    checking: Option<Box<Check>>,
+    /// The login has changed since the last [`Gate::poll_expiry`].
+    has_new_login: bool,
     has_granted: bool,
     entered: Option<Entered>,
     slots: Vec<ConnectionPermit>,
@@ -69,12 +71,34 @@ struct Identity {
     user: Arc<str>,
     /// The namespace that the name `NAMESPACE:USER` picks.
     namespace: Option<Arc<str>>,
-    expires_at_ms: Option<u64>,
+    entitlements: Option<Entitlements>,
+    expiring: Option<Box<Expiring>>,
     /// The name comes from a certificate that the listener admits although no such user exists.
     lacks_account: bool,
     /// The proof is a SQL grant, which names this address of the worker's client.
     granted_address: Option<IpAddr>,
 }
+
+/// A login that ends, unless the client or the node renews it.
+#[derive(Clone)]
+struct Expiring {
+    validity: Validity,
+    /// Only for [`Validity::Renewable`].
+    attempt: Option<Attempt>,
+}
+
+/// A secret on its way through `authentication.rs`.
+struct Check {
+    attempt: Attempt,
+    /// The namespace that the login name picks.
+    namespace: Option<Arc<str>>,
+    /// The user that the authorization id of OAUTHBEARER names.
+    acts_as: Option<Arc<str>>,
+    purpose: Purpose,
+}
+
+/// Ends with the connection's next login, or with the reason why the connection must close.
+pub type Expiry = Pin<Box<dyn Future<Output = Result<Verified, Revocation>> + Send>>;
 
 enum Purpose {
     Login,
@@ -89,7 +113,30 @@ struct Entered {
 
 impl Identity {
     fn of(user: Arc<str>) -> Identity {
-        Identity { user, namespace: None, expires_at_ms: None, lacks_account: false, granted_address: None }
+        Identity {
+            user,
+            namespace: None,
+            entitlements: None,
+            expiring: None,
+            lacks_account: false,
+            granted_address: None,
+        }
+    }
+
+    /// A SQL grant fixes the user and the namespace.
+    fn of_grant(claim: ops::admin::claims::Claim) -> Identity {
+        let validity = Validity::Token { expires_at_ms: claim.expires_at_ms };
+        Identity {
+            namespace: Some(claim.namespace.into()),
+            entitlements: claim.entitlements.as_deref().map(Entitlements::read),
+            expiring: Some(Box::new(Expiring { validity, attempt: None })),
+            granted_address: Some(claim.address),
+            ..Identity::of(claim.user.into())
+        }
+    }
+
+    fn expires_at_ms(&self) -> Option<u64> {
+        self.expiring.as_ref()?.validity.expires_at_ms()
     }
 
     /// A user whose own name contains a colon takes precedence over `NAMESPACE:USER`.
@@ -113,6 +160,7 @@ impl Gate {
             scram: None,
             is_busy: false,
             checking: None,
+            has_new_login: false,
             has_granted: false,
             entered: None,
             slots: Vec::new(),
@@ -140,27 +188,28 @@ impl Gate {
         self.has_granted
     }
 
-    pub fn ask(&mut self, node: &Arc<Node>, access: &Arc<Access>, query: DriverRequest) -> Step {
+    pub fn ask(&mut self, node: &Arc<Node>, access: &Arc<Access>, query: DriverRequest, client_id: &str) -> Step {
         let refusal_time = node.logins.refusal_time();
         let claimed = self.claimed_user(&query);
         let step = match query {
             DriverRequest::Login(proof) => {
                 self.scram = None;
-                self.prove(node, access, proof, Purpose::Login)
+                self.prove(node, access, proof, client_id, Purpose::Login)
             }
             DriverRequest::Request { proof, namespace } => {
-                self.prove(node, access, proof, Purpose::Request { namespace })
+                self.prove(node, access, proof, client_id, Purpose::Request { namespace })
             }
             DriverRequest::Respond(message) => self.finish_scram(node, access, &message).map(Step::Done),
             DriverRequest::Enter { namespace } => {
-                let ctx = self.enter(node, access, namespace.as_deref(), Access::principal);
+                let ctx = self.enter(node, access, namespace.as_deref(), Admission::Member);
                 Some(Step::Done(self.verdict(ctx)))
             }
             DriverRequest::Visit => {
                 // An unauthenticated client must not take the connection slots of any namespace that the
                 // unauthenticated client can name.
                 let has_picked = self.identity.as_ref().is_some_and(|identity| identity.namespace.is_some());
-                let ctx = self.enter(node, access, None, if has_picked { Access::principal } else { Access::visitor });
+                let ctx =
+                    self.enter(node, access, None, if has_picked { Admission::Member } else { Admission::Visitor });
                 Some(Step::Done(self.verdict(ctx)))
             }
             DriverRequest::EditUser(request) => {
@@ -204,9 +253,11 @@ impl Gate {
     pub fn vouch(&mut self, node: &Node, user: Option<&str>, namespace: &str) -> Result<Arc<Ctx>, Refusal> {
         let access = node.catalog.load().access.clone();
         let ctx = if let Some(user) = user {
-            access.user(user).ok_or(Refusal::Credentials)?;
+            if access.user(user).is_none() && !is_external(user) {
+                return Err(Refusal::Credentials);
+            }
             self.identity = Some(Identity::of(user.into()));
-            self.enter(node, &access, Some(namespace), Access::principal)?
+            self.enter(node, &access, Some(namespace), Admission::Member)?
         } else {
             let id = access.namespace(namespace).ok_or(Refusal::NoSuchNamespace)?.id;
             self.memory.try_assign(Owner::Administrator(OPERATOR.into())).map_err(|_| Refusal::NodeFull)?;
@@ -221,10 +272,8 @@ impl Gate {
     /// Takes the result of [`Step::Later`].
     pub fn checked(&mut self, node: &Node, access: &Access, checked: Checked) -> DriverReply {
         self.is_busy = false;
-        match (checked, self.checking.take().map(|claim| *claim)) {
-            (Checked::RightPassword, Some((identity, purpose))) => {
-                self.accept(node, access, identity, purpose, Secret::default()).unwrap_or(REFUSED)
-            }
+        match (checked, self.checking.take().map(|check| *check)) {
+            (Checked::Right(login), Some(check)) => self.accept_secret(node, access, check, *login).unwrap_or(REFUSED),
             (Checked::Edited(result), _) => DriverReply::Edited(result),
             (Checked::Redriven(result), _) => DriverReply::Redriven(result),
             (Checked::Verified(verdict), _) => {
@@ -232,7 +281,7 @@ impl Gate {
                 DriverReply::Verified(verdict)
             }
             (Checked::Sns(result), _) => DriverReply::Sns(result),
-            (Checked::RightPassword | Checked::Refused, _) => REFUSED,
+            (Checked::Right(_) | Checked::Refused, _) => REFUSED,
         }
     }
 
@@ -241,6 +290,43 @@ impl Gate {
         let entered = self.entered.as_mut().filter(|entered| !Arc::ptr_eq(&entered.access, access))?;
         entered.access = access.clone();
         Some(login::renew(&entered.ctx, access))
+    }
+
+    /// Returns the work that follows a new login to its end. That work replaces the work for any earlier login.
+    pub fn poll_expiry(&mut self, node: &Arc<Node>) -> Option<Expiry> {
+        let identity = self.identity.as_ref().filter(|_| std::mem::take(&mut self.has_new_login))?;
+        let Expiring { validity, attempt } = *identity.expiring.clone()?;
+        let user = identity.user.clone();
+        let node = node.clone();
+        Some(Box::pin(async move { authentication::follow(&node, &user, validity, attempt).await }))
+    }
+
+    /// Takes the result of an [`Expiry`]. Returns the reason why the connection must close.
+    pub fn expired(&mut self, now_ms: u64, outcome: Result<Verified, Revocation>) -> Option<Revocation> {
+        let identity = self.identity.as_mut()?;
+        // The client may have logged in again while the result was on its way.
+        match (outcome, identity.expiring.as_deref_mut()?) {
+            (Err(Revocation::Expired), login) if login.validity.expires_at_ms() > Some(now_ms) => {}
+            (Err(revocation), _) => return Some(revocation),
+            (Ok(_), Expiring { attempt: None, .. }) => {}
+            (Ok(renewed), login) => {
+                login.validity = renewed.validity;
+                identity.entitlements = renewed.entitlements;
+                self.adopt_login();
+            }
+        }
+        None
+    }
+
+    /// Makes [`Gate::poll_expiry`] and [`Gate::renew`] follow the present login.
+    fn adopt_login(&mut self) {
+        self.has_new_login = true;
+        if let (Some(identity), Some(entered)) = (&self.identity, &mut self.entered)
+            && entered.ctx.principal.entitlements() != identity.entitlements.as_ref()
+        {
+            let principal = entered.ctx.principal.clone().with_entitlements(identity.entitlements.clone());
+            *entered = Entered { ctx: Arc::new(Ctx { principal, ..*entered.ctx }), access: Arc::default() };
+        }
     }
 
     /// The name that a proof claims, for the log. A token claims no name before its check.
@@ -256,9 +342,9 @@ impl Gate {
             | DriverRequest::Sns(_) => return None,
         };
         match proof {
-            Proof::Absent | Proof::Certificate => self.certificate.clone(),
+            Proof::Absent | Proof::Certificate => Some(self.certificate.as_ref()?.short_name().into()),
             Proof::Password { .. } | Proof::Signature { .. } | Proof::SigV4(_) | Proof::Sasl { .. } => {
-                named_user(proof)
+                named_user(proof).filter(|name| !login::is_token(name.as_bytes()))
             }
         }
     }
@@ -273,7 +359,15 @@ impl Gate {
     }
 
     /// `None` means that the proof is malformed or wrong.
-    fn prove(&mut self, node: &Arc<Node>, access: &Access, proof: Proof, purpose: Purpose) -> Option<Step> {
+    fn prove(
+        &mut self,
+        node: &Arc<Node>,
+        access: &Access,
+        proof: Proof,
+        client_id: &str,
+        purpose: Purpose,
+    ) -> Option<Step> {
+        let proof = unsigned_secret(node, access, &proof).unwrap_or(proof);
         let proof = if self.ignores(node, access, &proof) { Proof::Absent } else { proof };
         let identity = match proof {
             Proof::Absent if self.certificate.is_none() => {
@@ -286,20 +380,40 @@ impl Gate {
                 Identity::of(user.into())
             }
             Proof::Sasl { mechanism: Mechanism::OauthBearer, message } => {
-                bearer(node, access, &message, self.endpoint.login.grants)?
+                let (authzid, token) = sasl::bearer(&message.0)?;
+                match (
+                    grants::verify(&node.logins, access, token, node.clock.now().wall_ms),
+                    self.endpoint.login.grants,
+                ) {
+                    (Some(claim), Grants::Admitted | Grants::Required) => Identity::of_grant(claim),
+                    (Some(_), Grants::Refused) | (None, Grants::Required) => return None,
+                    (None, Grants::Refused | Grants::Admitted) => {
+                        // The authorization id may pick a namespace, but no other user.
+                        let token = Secret(message.0.slice_ref(token.as_bytes()));
+                        let mut check = self.prepare(node, access, (authzid.into(), token), client_id, purpose);
+                        check.acts_as = Some(std::mem::take(&mut check.attempt.user)).filter(|user| !user.is_empty());
+                        return self.check_secret(node, access, check);
+                    }
+                }
             }
             _ if self.endpoint.login.grants == Grants::Required => return None,
             Proof::Absent | Proof::Certificate => {
-                let name = self.certificate.clone()?;
-                let lacks_account = access.user(&name).is_none();
-                if lacks_account && !self.endpoint.login.admits_any_certificate {
-                    self.report(LoginFailure::UnknownCertificate, Some(&name), None);
-                    return Some(Step::Later(Box::pin(refuse_at(node.logins.refusal_time()))));
+                let subject = self.certificate.as_ref()?;
+                match certificates::identify(node, access, &self.endpoint.login, subject) {
+                    Ok((user, entitlements)) => {
+                        Identity { lacks_account: access.user(&user).is_none(), entitlements, ..Identity::of(user) }
+                    }
+                    Err(failure) => {
+                        self.report(failure, Some(&subject.distinguished_name), None);
+                        return Some(Step::Later(Box::pin(refuse_at(node.logins.refusal_time()))));
+                    }
                 }
-                Identity { lacks_account, ..Identity::of(name) }
             }
-            Proof::Password { user, password } => return self.check_password(node, access, (user, password), purpose),
-            Proof::Signature { user, signed, or_signed, signature } => {
+            Proof::Password { user, password } => {
+                let check = self.prepare(node, access, (user, password), client_id, purpose);
+                return self.check_secret(node, access, check);
+            }
+            Proof::Signature { user, signed, or_signed, signature, .. } => {
                 let identity = Identity::parse(access, user);
                 let account = access.user(&identity.user)?;
                 let covers = |parts| node.logins.keyring.has_signed(&identity.user, account, parts, &signature.0);
@@ -318,7 +432,8 @@ impl Gate {
                 identity
             }
             Proof::Sasl { mechanism: Mechanism::Plain, message } => {
-                return self.check_password(node, access, sasl::plain(&message)?, purpose);
+                let check = self.prepare(node, access, sasl::plain(&message)?, client_id, purpose);
+                return self.check_secret(node, access, check);
             }
             Proof::Sasl { mechanism: mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512), message } => {
                 // A single request cannot answer a challenge.
@@ -342,6 +457,9 @@ impl Gate {
         if !login.admits_unknown_users && !matches!(proof, Proof::SigV4(_)) {
             return false;
         }
+        if password_of(proof).is_some_and(|secret| may_be_external(node, &secret)) {
+            return false;
+        }
         let Some(name) = named_user(proof).filter(|name| access.user(name).is_none()) else { return false };
         // A client that names a vhost must not land in another vhost. A colon alone, as in a MAC address, names none.
         let Identity { user, namespace, .. } = Identity::parse(access, name);
@@ -351,33 +469,66 @@ impl Gate {
         self.certificate.is_some() || node.logins.implicit_user(access, self.peer, login).is_some()
     }
 
-    fn check_password(
-        &mut self,
-        node: &Arc<Node>,
+    fn prepare(
+        &self,
+        node: &Node,
         access: &Access,
-        (name, password): (Arc<str>, Secret),
+        (name, secret): (Arc<str>, Secret),
+        client_id: &str,
         purpose: Purpose,
-    ) -> Option<Step> {
+    ) -> Check {
+        let parsed = Identity::parse(access, name.clone());
+        // An external name may contain colons, as a MAC address does.
+        let is_whole = may_be_external(node, &secret)
+            && parsed.namespace.as_ref().is_some_and(|it| access.namespace(it).is_none());
+        let Identity { user, namespace, .. } = if is_whole { Identity::of(name) } else { parsed };
+        let login = &self.endpoint.login;
+        let attempt = Attempt {
+            user,
+            secret,
+            address: self.peer,
+            protocol: self.endpoint.protocol.name,
+            namespace: namespace.clone().or_else(|| login.namespace.as_deref().map(Arc::from)),
+            client_id: client_id.into(),
+            needs_lease: !login.skips_leases,
+        };
+        Check { attempt, namespace, acts_as: None, purpose }
+    }
+
+    fn check_secret(&mut self, node: &Arc<Node>, access: &Access, check: Check) -> Option<Step> {
         let refusal_time = node.logins.refusal_time();
-        let identity = self.admitted(node, Identity::parse(access, name))?;
-        let node = node.clone();
-        let peer = self.peer;
-        let user = identity.user.clone();
-        if node.logins.is_right_at_once(access, &user, &password.0) {
-            return self.accept(&node, access, identity, purpose, Secret::default()).map(Step::Done);
+        // A library may send its default name `guest` along with a token.
+        if !node.logins.admits(&check.attempt.user, self.peer) && !login::is_token(&check.attempt.secret.0) {
+            return None;
         }
-        self.checking = Some(Box::new((identity, purpose)));
-        let protocol = Some(self.endpoint.protocol.name);
+        if let Some(login) = authentication::verify_at_once(node, access, &check.attempt) {
+            return self.accept_secret(node, access, check, login).map(Step::Done);
+        }
+        let node = node.clone();
+        let attempt = self.checking.insert(Box::new(check)).attempt.clone();
         Some(Step::Later(Box::pin(async move {
-            let failure = match password_check::check(&node, peer, &user, &password.0).await {
-                Ok(true) => return Checked::RightPassword,
-                Ok(false) => LoginFailure::Wrong,
-                Err(_) => LoginFailure::Overloaded,
-            };
-            failure.report(Requester { user: Some(&user), vhost: None, address: Some(peer), protocol });
-            // A prompt refusal under overload would let a flood test guesses against the quick check at full speed.
-            refuse_at(refusal_time).await
+            match authentication::verify(&node, &attempt).await {
+                Ok(login) => Checked::Right(Box::new(login)),
+                // A prompt refusal under overload would let a flood test guesses against the quick check at full speed.
+                Err(_) => refuse_at(refusal_time).await,
+            }
         })))
+    }
+
+    fn accept_secret(&mut self, node: &Node, access: &Access, check: Check, login: Verified) -> Option<DriverReply> {
+        let Check { attempt, namespace, acts_as, purpose } = check;
+        let Verified { user, entitlements, validity } = login;
+        if acts_as.is_some_and(|name| name != user && Some(&*name) != user.strip_prefix(OIDC_PREFIX)) {
+            return None;
+        }
+        let attempt = match validity {
+            Validity::Password | Validity::AccessKey | Validity::Token { .. } => None,
+            // The copy frees the connection's input buffer.
+            Validity::Renewable { .. } => Some(Attempt { secret: Secret(attempt.secret.0.to_vec().into()), ..attempt }),
+        };
+        let expiring = validity.expires_at_ms().map(|_| Box::new(Expiring { validity, attempt }));
+        let identity = Identity { namespace, entitlements, expiring, ..Identity::of(user) };
+        self.accept(node, access, self.admitted(node, identity)?, purpose, Secret::default())
     }
 
     fn start_scram(
@@ -415,23 +566,43 @@ impl Gate {
         purpose: Purpose,
         message: Secret,
     ) -> Option<DriverReply> {
-        if !identity.lacks_account {
+        if is_external(&identity.user) {
+            // An account of an earlier release may have such a name, and a SCRAM verifier or a key.
+            identity.expiring.as_ref()?;
+        } else if !identity.lacks_account {
             access.user(&identity.user)?;
         }
         match purpose {
             Purpose::Login if self.user().is_some_and(|user| *user != identity.user) => None,
             Purpose::Login => {
-                Some(DriverReply::LoggedIn { message, expires_at_ms: self.identity.insert(identity).expires_at_ms })
+                let is_token = identity.expiring.as_ref().is_some_and(|login| login.attempt.is_none());
+                let expires_at_ms = identity.expires_at_ms().filter(|_| is_token);
+                self.identity = Some(identity);
+                self.adopt_login();
+                Some(DriverReply::LoggedIn { message, expires_at_ms })
             }
             Purpose::Request { namespace } => {
                 let user = &identity.user;
-                let namespace = namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access));
-                let ctx = self.context(access, &identity, namespace, Access::principal);
+                let namespace =
+                    &*namespace.as_deref().map_or_else(|| namespace_of(&identity, &self.endpoint, access), Cow::from);
+                let ctx = self.context(access, &identity, namespace, Admission::Member);
                 let admitted = ctx.and_then(|ctx| Ok((ctx, self.new_slot(node, access, user, namespace)?)));
                 let ctx = admitted.map(|(ctx, slot)| {
                     self.keep(slot);
                     ctx
                 });
+                // A client that signs each request renews its connection's login with a newer token.
+                if let Some(own) =
+                    self.identity.as_mut().filter(|own| own.user == identity.user && own.expiring.is_some())
+                    && own.expires_at_ms() < identity.expires_at_ms()
+                    && ctx
+                        .as_ref()
+                        .is_ok_and(|ctx| self.entered.as_ref().is_some_and(|it| it.ctx.namespace == ctx.namespace))
+                {
+                    own.entitlements.clone_from(&identity.entitlements);
+                    own.expiring.clone_from(&identity.expiring);
+                    self.adopt_login();
+                }
                 Some(self.verdict(ctx))
             }
         }
@@ -442,16 +613,24 @@ impl Gate {
         ctx.map_or_else(DriverReply::Refused, DriverReply::Granted)
     }
 
-    fn context(&self, access: &Access, who: &Identity, namespace: &str, admit: Admit) -> Result<Arc<Ctx>, Refusal> {
+    fn context(
+        &self,
+        access: &Access,
+        who: &Identity,
+        namespace: &str,
+        admission: Admission,
+    ) -> Result<Arc<Ctx>, Refusal> {
         let user = &*who.user;
-        let admit = if who.lacks_account { Access::certified } else { admit };
+        let admission = if who.lacks_account { Admission::Certified } else { admission };
         let refuse = |failure, refusal| {
             self.report(failure, Some(user), Some(namespace));
             refusal
         };
         let id =
             access.namespace(namespace).ok_or_else(|| refuse(LoginFailure::NoSuchVhost, Refusal::NoSuchNamespace))?.id;
-        let principal = admit(access, id, user).ok_or_else(|| refuse(LoginFailure::NoAccess, Refusal::NoAccess))?;
+        let principal = access
+            .enter(id, user, who.entitlements.as_ref(), admission)
+            .ok_or_else(|| refuse(LoginFailure::NoAccess, Refusal::NoAccess))?;
         let principal = match who.granted_address {
             None => principal.with_address(self.peer).with_labels(self.endpoint.protocol.name, namespace),
             Some(_) if who.namespace.as_deref() != Some(namespace) => {
@@ -467,11 +646,11 @@ impl Gate {
         node: &Node,
         access: &Arc<Access>,
         namespace: Option<&str>,
-        admit: Admit,
+        admission: Admission,
     ) -> Result<Arc<Ctx>, Refusal> {
         let identity @ Identity { user, .. } = self.identity.as_ref().ok_or(Refusal::Credentials)?;
-        let namespace = namespace.unwrap_or_else(|| namespace_of(identity, &self.endpoint, access));
-        let ctx = self.context(access, identity, namespace, admit)?;
+        let namespace = &*namespace.map_or_else(|| namespace_of(identity, &self.endpoint, access), Cow::from);
+        let ctx = self.context(access, identity, namespace, admission)?;
         if let Some(entered) = &self.entered {
             // A repeated login keeps its namespace and its slot.
             return if entered.ctx.namespace == ctx.namespace { Ok(ctx) } else { Err(Refusal::NoAccess) };
@@ -552,36 +731,48 @@ fn named_user(proof: &Proof) -> Option<Arc<str>> {
     }
 }
 
+fn password_of(proof: &Proof) -> Option<Secret> {
+    match proof {
+        Proof::Password { password, .. } => Some(password.clone()),
+        Proof::Sasl { mechanism: Mechanism::Plain, message } => Some(sasl::plain(message)?.1),
+        _ => None,
+    }
+}
+
+/// True if the secret needs no local user of the login name.
+fn may_be_external(node: &Node, secret: &Secret) -> bool {
+    let is_foreign = login::is_jwt(&secret.0) && node.logins.provider.is_none();
+    node.logins.backend.is_some() || (login::is_token(&secret.0) && !is_foreign)
+}
+
+/// The node cannot check the signature of a user without an access key. Such a client sends its token or password as
+/// the session token, or its token in place of the key's id.
+fn unsigned_secret(node: &Node, access: &Access, proof: &Proof) -> Option<Proof> {
+    let (key, session_token) = match proof {
+        Proof::Signature { user, session_token, .. } => (user, session_token),
+        Proof::SigV4(proof) => (&proof.user, &proof.session_token),
+        _ => return None,
+    };
+    if login::is_token(key.as_bytes()) {
+        return Some(Proof::Password { user: "".into(), password: Secret(key.as_bytes().to_vec().into()) });
+    }
+    let secret = session_token.as_ref().filter(|secret| !secret.0.is_empty() && may_be_external(node, secret))?;
+    let is_local = access.user(&Identity::parse(access, key.clone()).user).is_some();
+    (!is_local || login::is_token(&secret.0)).then(|| Proof::Password { user: key.clone(), password: secret.clone() })
+}
+
 async fn refuse_at(time: tokio::time::Instant) -> Checked {
     tokio::time::sleep_until(time).await;
     Checked::Refused
 }
 
 /// Chooses the namespace of a client whose protocol names none.
-fn namespace_of<'a>(identity: &'a Identity, endpoint: &'a Endpoint, access: &'a Access) -> &'a str {
+fn namespace_of<'a>(identity: &'a Identity, endpoint: &'a Endpoint, access: &'a Access) -> Cow<'a, str> {
     let of_user = || access.user(&identity.user)?.settings.get(NAMESPACE_SETTING).map(|name| &**name);
-    identity.namespace.as_deref().or(endpoint.login.namespace.as_deref()).or_else(of_user).unwrap_or(DEFAULT_NAMESPACE)
-}
-
-/// Verifies an OAUTHBEARER message. Its authorization id may pick a namespace, but no other user.
-/// A grant fixes both.
-fn bearer(node: &Node, access: &Access, message: &Secret, treatment: Grants) -> Option<Identity> {
-    let (authzid, token) = sasl::bearer(&message.0)?;
-    match (grants::verify(&node.logins, access, token, node.clock.now().wall_ms), treatment) {
-        (Some(claim), Grants::Admitted | Grants::Required) => {
-            return Some(Identity {
-                namespace: Some(claim.namespace.into()),
-                expires_at_ms: Some(claim.expires_at_ms),
-                granted_address: Some(claim.address),
-                ..Identity::of(claim.user.into())
-            });
-        }
-        (Some(_), Grants::Refused) | (None, Grants::Required) => return None,
-        (None, Grants::Refused | Grants::Admitted) => {}
-    }
-    let (user, expires_at_ms) = node.logins.check_token(access, token, node.clock.now().wall_ms)?;
-    let claimed = if authzid.is_empty() { Identity::of(user.clone()) } else { Identity::parse(access, authzid.into()) };
-    (claimed.user == user).then_some(Identity { expires_at_ms: Some(expires_at_ms), ..claimed })
+    let named = identity.namespace.as_deref().or(endpoint.login.namespace.as_deref()).or_else(of_user).map(Cow::from);
+    named
+        .or_else(|| Some(access.only_namespace(&identity.user, identity.entitlements.as_ref())?.into()))
+        .unwrap_or(DEFAULT_NAMESPACE.into())
 }
 
 fn verifier(node: &Node, access: &Access, user: &str, mechanism: Mechanism) -> Verifier {

@@ -6,9 +6,7 @@
 //!
 //! Must not know: who gets a grant, or what a grant opens. Both belong to `ops::admin::grants`.
 
-use super::login_queue::Overloaded;
 use super::logins::Logins;
-use super::password_check;
 use crate::node::Node;
 use contract::users;
 use kernel::auth::Access;
@@ -16,13 +14,11 @@ use kernel::auth::entries::UserDefinition;
 use model::base64;
 use ops::admin::claims::{Basis, Claim};
 use secrets::passwords;
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 const PREFIX: &str = "pls.";
-/// A longer token is refused unread. Two names of 255 escaped bytes take 4,080 bytes.
-const TOKEN_BYTES_MAX: usize = 8 * 1024;
+/// A longer token is refused unread. Two names of 255 escaped bytes take 4,080 bytes, and entitlements 11 KiB.
+const TOKEN_BYTES_MAX: usize = 16 * 1024;
 /// A login looks this often, 50 ms apart, whether its imported password hash has been upgraded.
 const UPGRADE_LOOKS_MAX: usize = 40;
 
@@ -51,37 +47,11 @@ pub fn verify(logins: &Logins, access: &Access, token: &str, now_ms: u64) -> Opt
         passwords::is_same(given.as_bytes(), wanted.as_bytes())
     });
     let is_valid = is_signed
-        && account.is_some()
+        && (account.is_some() || kernel::auth::entitlements::is_external(&claim.user))
         && now_ms < claim.expires_at_ms
         && access.namespace(&claim.namespace).is_some_and(|namespace| namespace.id.0 == claim.namespace_id)
         && logins.admits(&claim.user, claim.address);
     is_valid.then_some(claim)
-}
-
-/// Verifies a password, an access key or a bearer token of `user`. `None` means that the secret is wrong.
-///
-/// # Errors
-/// Too many password checks wait.
-pub async fn check_secret(
-    node: &Arc<Node>,
-    user: &str,
-    secret: &str,
-    peer: IpAddr,
-) -> Result<Option<Basis>, Overloaded> {
-    let logins = &node.logins;
-    let catalog = node.catalog.load_full();
-    if let Some((owner, ends_at_ms)) = logins.check_token(&catalog.access, secret, node.clock.now().wall_ms) {
-        return Ok((*owner == *user).then_some(Basis::Key { ends_at_ms }));
-    }
-    let account = || node.catalog.load().access.user(user).cloned();
-    if account().is_some_and(|account| logins.keyring.is_access_key(user, &account, secret.as_bytes())) {
-        return Ok(Some(Basis::Key { ends_at_ms: u64::MAX }));
-    }
-    if !password_check::check(node, peer, user, secret.as_bytes()).await? {
-        return Ok(None);
-    }
-    await_upgrade(node, user).await;
-    Ok(Some(Basis::Password))
 }
 
 /// The first login replaces an imported hash in the background, and a signature must cover the new hash.

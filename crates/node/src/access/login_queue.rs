@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Orders the password checks that wait for a thread.
+//! Orders the password checks that wait for a thread, or for a request to the HTTP back end.
 //!
 //! ```text
 //! one of each user and password -> CONCURRENT_CHECKS_MAX of each address -> CONCURRENT_CHECKS_MAX of the node
@@ -18,9 +18,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Concurrent password checks. Each uses 19 MiB.
 const CONCURRENT_CHECKS_MAX: usize = 2;
-/// Different logins that may wait, from one address and in total. A longer queue would outlast the clients' timeouts.
-const PER_ADDRESS_MAX: usize = 128;
-const WAITING_MAX: usize = 1_024;
+/// Different logins that may wait for each concurrent check, from one address and in total. A longer queue would
+/// outlast the clients' timeouts.
+const PER_ADDRESS_MAX: usize = 64;
+const WAITING_MAX: usize = 512;
 
 /// Too many password checks are waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,25 +36,30 @@ pub struct LoginQueue {
 
 impl Default for LoginQueue {
     fn default() -> LoginQueue {
-        LoginQueue {
-            // The connection limits bound the equal logins.
-            by_login: Lanes { width: 1, length_max: usize::MAX, lanes: Mutex::default() },
-            by_address: Lanes { width: CONCURRENT_CHECKS_MAX, length_max: PER_ADDRESS_MAX, lanes: Mutex::default() },
-            // No shares: a login has no user yet. `by_address` keeps one address from taking these permits.
-            waiting: Semaphore::new(WAITING_MAX),
-            threads: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
-        }
+        LoginQueue::new(CONCURRENT_CHECKS_MAX)
     }
 }
 
 impl LoginQueue {
+    /// Lets `width` checks run at once.
+    pub fn new(width: usize) -> LoginQueue {
+        LoginQueue {
+            // The connection limits bound the equal logins.
+            by_login: Lanes { width: 1, length_max: usize::MAX, lanes: Mutex::default() },
+            by_address: Lanes { width, length_max: width * PER_ADDRESS_MAX, lanes: Mutex::default() },
+            // No shares: a login has no user yet. `by_address` keeps one address from taking these permits.
+            waiting: Semaphore::new(width * WAITING_MAX),
+            threads: Arc::new(Semaphore::new(width)),
+        }
+    }
+
     /// Waits for all earlier logins with the same digest of user and password.
     pub async fn behind_equals(&self, digest: [u8; 32]) -> Result<Member<'_, [u8; 32]>, Overloaded> {
         self.by_login.enter(digest).await
     }
 
     /// Waits for the permit to run one check.
-    pub async fn thread(&self, address: IpAddr) -> Result<OwnedSemaphorePermit, Overloaded> {
+    pub async fn turn(&self, address: IpAddr) -> Result<OwnedSemaphorePermit, Overloaded> {
         let _waiting = self.waiting.try_acquire().map_err(|_| Overloaded)?;
         let _member = self.by_address.enter(address).await?;
         self.threads.clone().acquire_owned().await.map_err(|_| Overloaded)
@@ -119,9 +125,9 @@ mod tests {
     #[test]
     fn a_flood_is_bounded_lets_another_address_pass_and_leaves_nothing_behind() {
         let queue = LoginQueue::default();
-        let from = |last: u8| Box::pin(queue.thread(IpAddr::from([192, 0, 2, last])));
+        let from = |last: u8| Box::pin(queue.turn(IpAddr::from([192, 0, 2, last])));
         let running: Vec<_> = (0..CONCURRENT_CHECKS_MAX).map(|_| poll(&mut from(1))).collect();
-        let mut flood: Vec<_> = (0..PER_ADDRESS_MAX).map(|_| from(1)).collect();
+        let mut flood: Vec<_> = (0..CONCURRENT_CHECKS_MAX * PER_ADDRESS_MAX).map(|_| from(1)).collect();
         assert!(flood.iter_mut().all(|check| poll(check).is_pending()));
         assert!(matches!(poll(&mut from(1)), Poll::Ready(Err(Overloaded))));
         let mut other = from(2);
@@ -131,7 +137,7 @@ mod tests {
         assert!(matches!(poll(&mut other), Poll::Ready(Ok(_))));
         drop(flood);
         assert!(queue.by_address.lanes.lock().is_empty());
-        assert_eq!(queue.waiting.available_permits(), WAITING_MAX);
+        assert_eq!(queue.waiting.available_permits(), CONCURRENT_CHECKS_MAX * WAITING_MAX);
     }
 
     #[test]

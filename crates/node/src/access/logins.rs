@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The node's rules of authentication, and the checks that need no waiting.
 //!
-//! Owns: bearer tokens, the cache of successful logins, and the rules that keep `guest` and clients without credentials
+//! Owns: the cache of right passwords, and the rules that keep `guest` and clients without credentials
 //! on loopback. Must not know: credential formats (`secrets`), permissions.
 //!
 //! A successful login is cached as a keyed hash of user, credentials and password; the key never leaves this process.
 //! Clients that reconnect therefore skip the slow hash of `password_check.rs`. The cache has one entry for each user.
 
-use crate::access::jwt::Issuer;
+use crate::access::backend::Backend;
+use crate::access::leases::Leases;
 use crate::access::login_queue::LoginQueue;
+use crate::access::oidc::Provider;
 use crate::access::replays::SeenSignatures;
 use crate::settings::{ListenerLogin, Settings};
 use contract::users::{ANONYMOUS, GUEST};
@@ -16,7 +18,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use kernel::auth::Access;
 use kernel::auth::entries::UserDefinition;
 use parking_lot::Mutex;
-use secrets::keys::{self, Keyring, MASTER_KEY_FILE};
+use secrets::keys::{Keyring, MASTER_KEY_FILE};
 use secrets::{passwords, random};
 use sha2::Sha256;
 use std::collections::HashMap;
@@ -28,7 +30,11 @@ use tokio::time::Instant;
 /// The node's means and rules of authentication.
 pub struct Logins {
     pub keyring: Keyring,
-    pub issuer: Option<Issuer>,
+    pub provider: Option<Arc<Provider>>,
+    pub backend: Option<Backend>,
+    /// The treatment of the client certificates of HTTPS. Without mapping rules, such a certificate is no login.
+    pub https: ListenerLogin,
+    pub(super) leases: Leases,
     pub operator_token: String,
     /// The bearer token of the node's own SQL worker.
     pub worker_token: String,
@@ -63,9 +69,14 @@ impl Logins {
     /// # Errors
     /// The identity provider's keys are unusable.
     pub fn with_keyring(settings: &Settings, keyring: Keyring) -> Result<Logins, String> {
+        let mapping_rules = settings.http_principal_mapping_rules.parse();
+        let mapping_rules = mapping_rules.map_err(|why| format!("http.principal_mapping_rules {why}"))?;
         Ok(Logins {
             keyring,
-            issuer: Issuer::open(settings)?,
+            provider: Provider::open(settings)?.map(Arc::new),
+            backend: Backend::open(settings)?,
+            https: ListenerLogin { mapping_rules, ..ListenerLogin::default() },
+            leases: Leases::default(),
             operator_token: random::secret(),
             worker_token: random::secret(),
             requires_login: settings.auth_require_login,
@@ -105,20 +116,8 @@ impl Logins {
         *self.failure_delay.lock() = delay;
     }
 
-    /// Returns the user of a valid bearer token, and the token's expiry in Unix milliseconds.
-    pub fn check_token(&self, access: &Access, token: &str, now_ms: u64) -> Option<(Arc<str>, u64)> {
-        let (user, expires_at_ms) = match keys::token_user(token) {
-            Some(user) => self.keyring.token_expiry_ms(&user, access.user(&user)?, token).map(|at_ms| (user, at_ms))?,
-            None => self.issuer.as_ref()?.validate(token, now_ms)?,
-        };
-        (now_ms < expires_at_ms && access.user(&user).is_some()).then(|| (user.into(), expires_at_ms))
-    }
-
-    /// The quick check: whether `password` is an access key, or was right before under the current credentials.
-    pub fn is_known(&self, name: &str, account: &UserDefinition, password: &[u8]) -> bool {
-        if self.keyring.is_access_key(name, account, password) {
-            return true;
-        }
+    /// The quick check: whether `password` was right before under the current credentials.
+    pub(super) fn is_known(&self, name: &str, account: &UserDefinition, password: &[u8]) -> bool {
         let seal = self.seal(name, account, password);
         self.right.lock().get(name).is_some_and(|right| passwords::is_same(right, &seal))
     }

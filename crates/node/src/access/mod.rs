@@ -3,6 +3,10 @@
 //!
 //! Must not know: the wire format of a login.
 
+pub mod authentication;
+pub mod backend;
+mod cache;
+pub mod certificates;
 pub mod changes;
 pub mod connection_limits;
 mod edits;
@@ -11,12 +15,13 @@ pub mod first_users;
 pub mod gate;
 pub mod grants;
 mod inbound;
-pub mod jwks;
-mod jwt;
+pub mod leases;
 pub mod login_queue;
 pub mod logins;
-pub mod password_check;
+pub mod oidc;
+mod password_check;
 mod redrives;
 mod replays;
 mod sasl;
+pub mod sessions;
 mod sns;

@@ -20,16 +20,13 @@ use std::sync::Arc;
 /// Too many checks are waiting, from `peer` or in total.
 pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) -> Result<bool, Overloaded> {
     let logins = &node.logins;
-    if node.catalog.load().access.user(name).is_some_and(|account| logins.is_known(name, account, password)) {
-        return Ok(true);
-    }
     // An equal login ahead of this login fills the cache.
     let _member = logins.queue.behind_equals(logins.seal(name, &UserDefinition::default(), password)).await?;
     let account = node.catalog.load().access.user(name).cloned();
     if account.as_ref().is_some_and(|account| logins.is_known(name, account, password)) {
         return Ok(true);
     }
-    let turn = logins.queue.thread(memory::network(peer)).await?;
+    let turn = logins.queue.turn(memory::network(peer)).await?;
     let checked = account.clone();
     let secret = password.to_vec();
     let must_upgrade = account.as_ref().is_some_and(|account| logins.must_upgrade(account));

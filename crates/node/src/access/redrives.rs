@@ -15,5 +15,8 @@ pub async fn run(node: &Node, peer: IpAddr, request: RedriveRequest) -> Redrives
     let (Some(user), Some(namespace)) = (by.user(), namespace) else {
         return Err(RedriveError::Denied("a job needs a user with an account".to_owned()));
     };
-    Admin::new(host.clone(), user.clone(), peer).redrive_for_client(&namespace, &queue, verb).await
+    Admin::new(host.clone(), user.clone(), peer)
+        .entitled(by.principal.entitlements().cloned())
+        .redrive_for_client(&namespace, &queue, verb)
+        .await
 }

@@ -70,6 +70,7 @@ mod tests {
             signed: String::new(),
             signature,
             attempt: attempt.map(Vec::from),
+            session_token: None,
         }
     }
 

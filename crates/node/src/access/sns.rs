@@ -17,7 +17,10 @@ pub async fn run(node: &Node, peer: IpAddr, request: SnsRequest) -> SnsReply {
             let (Some(user), Some(namespace)) = (by.user(), namespace) else {
                 return Err(SnsFailure::Denied("this action needs a user with an account".to_owned()));
             };
-            Admin::new(host.clone(), user.clone(), peer).serve_sns(&namespace, verb).await
+            Admin::new(host.clone(), user.clone(), peer)
+                .entitled(by.principal.entitlements().cloned())
+                .serve_sns(&namespace, verb)
+                .await
         }
         // The endpoint has no account. Its token opens only this one change, and the subscription keeps its owner.
         SnsRequest::Confirm { token } => Admin::operator(host.clone(), peer).confirm_subscription(&token.0).await,

@@ -174,7 +174,7 @@ fn admit<S: Session>(
     let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, memory: client.memory };
     let mut driver = Driver::new(node.clone(), session, mailbox, arrival);
     if let Some(name) = certificate {
-        driver.certify(now, name);
+        driver.certify(now, super::certificate::Subject::of_common_name(&name));
     }
     Some(Accepted { stream, driver, counted })
 }

@@ -14,52 +14,86 @@
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, UnixTime,
+    AlgorithmIdentifier, CertificateDer, CertificateRevocationListDer, InvalidSignature,
+    SignatureVerificationAlgorithm, UnixTime,
 };
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use std::sync::{Arc, OnceLock};
+use x509_cert::attr::AttributeTypeAndValue;
+use x509_cert::der::oid::db::rfc4519;
+use x509_cert::der::{Decode, Encode};
+use x509_cert::name::Name;
+use x509_cert::time::Validity;
 
 const SEQUENCE: u8 = 0x30;
-const OBJECT_ID: u8 = 0x06;
-const UTC_TIME: u8 = 0x17;
 const VERSION: u8 = 0xa0;
 const VERSION_3: &[u8] = &[VERSION, 3, 0x02, 1, 2];
-const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// Serial number, algorithm, issuer, validity, subject and public key: all fields of version 1.
 const FIELD_COUNT: usize = 6;
 const VALIDITY: usize = 3;
 const SUBJECT: usize = 4;
 const PUBLIC_KEY: usize = 5;
 
-/// The subject's common name, if any.
-pub fn common_name(certificate: &[u8]) -> Option<String> {
-    let (SEQUENCE, mut names, _) = element(field(certificate, SUBJECT)?)? else { return None };
-    while !names.is_empty() {
-        let (_, set, behind) = element(names)?;
-        names = behind;
-        let (_, name, _) = element(set)?;
-        let (OBJECT_ID, kind, value) = element(name)? else { return None };
-        if kind == COMMON_NAME {
-            return String::from_utf8(element(value)?.1.to_vec()).ok();
-        }
-    }
-    None
+/// The names in a certificate's subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    /// As Java writes RFC 2253, because Kafka's ACLs contain that form.
+    pub distinguished_name: String,
+    pub common_name: Option<String>,
 }
 
-/// The end of the validity, in Unix milliseconds (RFC 5280, 4.1.2.5).
+impl Subject {
+    /// `None` for an empty or malformed subject.
+    pub fn of(certificate: &[u8]) -> Option<Subject> {
+        let name = Name::from_der(field(certificate, SUBJECT)?).ok().filter(|name| !name.is_empty())?;
+        let mut parts = Vec::from_iter(name.iter_rdn().map(|part| Vec::from_iter(part.iter().map(written)).join("+")));
+        parts.reverse();
+        let common_name = name.iter().find(|attribute| attribute.oid == rfc4519::CN).and_then(text);
+        Some(Subject { distinguished_name: parts.join(","), common_name: common_name.map(str::to_owned) })
+    }
+
+    /// A PROXY header carries no other part of the subject.
+    pub fn of_common_name(name: &str) -> Subject {
+        Subject { distinguished_name: format!("CN={}", escaped(name)), common_name: Some(name.to_owned()) }
+    }
+
+    pub fn short_name(&self) -> &str {
+        self.common_name.as_ref().unwrap_or(&self.distinguished_name)
+    }
+}
+
+/// The library knows more keywords than Java, which writes an email address as `1.2.840.113549.1.9.1=#16…`.
+fn written(attribute: &AttributeTypeAndValue) -> String {
+    use rfc4519::{C, CN, DC, L, O, OU, ST, STREET, UID};
+    let keywords = [CN, C, L, ST, O, OU, STREET, DC, UID].into_iter().zip("CN C L ST O OU STREET DC UID".split(' '));
+    match (keywords.into_iter().find(|(oid, _)| *oid == attribute.oid), text(attribute)) {
+        (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(text)),
+        _ => {
+            let bytes = attribute.value.to_der().unwrap_or_default();
+            format!("{}=#{}", attribute.oid, String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))))
+        }
+    }
+}
+
+fn text(attribute: &AttributeTypeAndValue) -> Option<&str> {
+    str::from_utf8(attribute.value.value()).ok().filter(|text| !text.contains(char::is_control))
+}
+
+/// Without the escapes, the common name `a,OU=prod` would pass for two parts.
+fn escaped(text: &str) -> String {
+    let inner = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
+    let is_special = |at, letter| r#",=+<>#;"\"#.contains(letter) || !inner.contains(&at);
+    text.char_indices()
+        .flat_map(|(at, letter)| is_special(at, letter).then_some('\\').into_iter().chain([letter]))
+        .collect()
+}
+
+/// The end of the validity, in Unix milliseconds.
 pub fn expiry_ms(certificate: &[u8]) -> Option<u64> {
-    let (tag, time, _) = element(skip(element(field(certificate, VALIDITY)?)?.1, 1)?)?;
-    let century = match (tag, time.first()?) {
-        (UTC_TIME, ..b'5') => "20",
-        (UTC_TIME, _) => "19",
-        _ => "",
-    };
-    let digits = format!("{century}{}", str::from_utf8(time).ok()?);
-    let [year, month, day, hour, minute, rest] = [0..4, 4..6, 6..8, 8..10, 10..12, 12..15].map(|at| digits.get(at));
-    let time = format!("{}-{}-{}T{}:{}:{}", year?, month?, day?, hour?, minute?, rest?);
-    Some(u64::try_from(ops::text::moment::read_time(&time, 0).ok()?).unwrap_or(0))
+    let validity: Validity = Validity::from_der(field(certificate, VALIDITY)?).ok()?;
+    Some(validity.not_after.to_unix_duration().as_millis() as u64)
 }
 
 /// The whole `SubjectPublicKeyInfo`.
@@ -79,8 +113,12 @@ impl ClientVerifier {
     /// Every call must pass a provider with the same algorithms.
     ///
     /// # Errors
-    /// `roots` is empty.
-    pub fn new(roots: RootCertStore, provider: Arc<CryptoProvider>) -> Result<ClientVerifier, VerifierBuilderError> {
+    /// `roots` is empty, or a revocation list is malformed.
+    pub fn new(
+        roots: RootCertStore,
+        lists: &[CertificateRevocationListDer<'static>],
+        provider: Arc<CryptoProvider>,
+    ) -> Result<ClientVerifier, VerifierBuilderError> {
         // rustls wants its algorithms for the life of the process.
         static WRAPPED: OnceLock<Vec<OverOriginal>> = OnceLock::new();
         static LIST: OnceLock<Vec<&dyn SignatureVerificationAlgorithm>> = OnceLock::new();
@@ -89,7 +127,9 @@ impl ClientVerifier {
         let wrapped = WRAPPED.get_or_init(|| algorithms.iter().copied().map(OverOriginal).collect());
         *algorithms = LIST.get_or_init(|| wrapped.iter().map(|algorithm| algorithm as _).collect());
         let roots = Arc::new(roots);
-        let build = |provider| WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).build();
+        let build = |provider| {
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).with_crls(lists.to_vec()).build()
+        };
         Ok(ClientVerifier { usual: build(provider)?, for_version_1: build(Arc::new(lenient))? })
     }
 }
@@ -218,7 +258,7 @@ mod tests {
     fn verifier(authority: &str) -> ClientVerifier {
         let mut roots = RootCertStore::empty();
         roots.add(read(authority)).unwrap();
-        ClientVerifier::new(roots, provider()).unwrap()
+        ClientVerifier::new(roots, &[], provider()).unwrap()
     }
 
     fn year(year: u64) -> UnixTime {
@@ -228,12 +268,12 @@ mod tests {
     #[test]
     fn the_common_name_is_found_and_bytes_that_are_no_certificate_harm_nobody() {
         let certificate = read("client");
-        assert_eq!(common_name(&certificate).as_deref(), Some("guest"));
+        assert_eq!(Subject::of(&certificate).unwrap().short_name(), "guest");
         for end in 0..certificate.len() {
-            common_name(&certificate[..end]);
+            Subject::of(&certificate[..end]);
             let mut wrong = certificate.to_vec();
             wrong[end] ^= 0xff;
-            common_name(&wrong);
+            Subject::of(&wrong);
         }
     }
 

@@ -411,6 +411,9 @@ impl<S: Stream> Connection<S> {
                 self.node.metrics.fetch_read.add_us(took_us);
             }
         }
+        if matches!(mail, ConnectionMail::Access) {
+            self.check_revocation();
+        }
         self.driver.deliver(now, catalog, mail);
     }
 
@@ -595,6 +598,16 @@ impl<S: Stream> Connection<S> {
         }
     }
 
+    /// Closes the connection if a list that is newer than its handshake has revoked the client's certificate.
+    fn check_revocation(&mut self) {
+        if let (Some(tls), Some(offer)) = (&mut self.tls, &self.driver.arrival().endpoint.tls)
+            && tls.is_newly_revoked(offer)
+        {
+            self.driver.memory().refused("its connection", "tls_client_crl", "closed: the certificate is revoked");
+            self.driver.mailbox.ask_close();
+        }
+    }
+
     fn open_sealed(&mut self) {
         let Some(tls) = &mut self.tls else { return };
         if tls.is_declined(&self.sealed) {
@@ -605,9 +618,10 @@ impl<S: Stream> Connection<S> {
         let opened = tls.open(&mut self.sealed, &mut self.input);
         if !was_established
             && tls.is_established()
-            && let Some(name) = tls.client_name()
+            && let Some(subject) = tls.client_subject()
         {
-            self.driver.certify(self.node.clock.now(), name.into());
+            self.driver.certify(self.node.clock.now(), subject);
+            self.check_revocation();
         }
         let now = self.node.clock.now();
         self.put_sealed(now);

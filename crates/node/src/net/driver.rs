@@ -72,6 +72,8 @@ pub struct Driver<S: Session> {
     gate: Gate,
     /// The slow part of a login request, which ends with the connection.
     check: Option<JoinHandle<()>>,
+    /// Follows a login that expires.
+    expiry: Option<JoinHandle<()>>,
     /// When the commands since the last flush must run.
     drain: Drain,
     /// In a cluster, the commands since the last flush.
@@ -118,6 +120,7 @@ impl<S: Session> Driver<S> {
             arrival,
             gate,
             check: None,
+            expiry: None,
             drain: Drain::Shared,
             unrouted: Vec::new(),
             has_submitted: false,
@@ -189,6 +192,11 @@ impl<S: Session> Driver<S> {
             ConnectionMail::Checked(checked) => {
                 self.check = None;
                 let verdict = self.gate.checked(&self.node, &catalog.access, checked);
+                self.follow_login(now, catalog);
+                if let DriverReply::Granted(ctx) = &verdict {
+                    self.meter.identify(ctx);
+                    self.select_quotas(now, catalog);
+                }
                 // The publish of an inbound webhook counts against the quotas of its owner.
                 if let DriverReply::Verified(Ok(verified)) = &verdict {
                     self.meter.identify(&verified.ctx);
@@ -196,6 +204,10 @@ impl<S: Session> Driver<S> {
                 }
                 Event::DriverReply(verdict)
             }
+            ConnectionMail::Expiry(outcome) => match self.gate.expired(now.wall_ms, *outcome) {
+                Some(revocation) => Event::Access(Err(revocation)),
+                None => return self.follow_login(now, catalog),
+            },
             ConnectionMail::Close(reason) => Event::Disconnect(reason),
             ConnectionMail::Access | ConnectionMail::Reserved(_) => return,
             // The operator's request may have timed out.
@@ -204,6 +216,15 @@ impl<S: Session> Driver<S> {
         self.flow.excuse(now, &mut self.session, self.throttled_until_us);
         self.flow.observe(&event);
         self.session.handle_event(now, catalog, event);
+    }
+
+    /// Call after the gate may have accepted a login, which can have other rights and another expiry than the last.
+    fn follow_login(&mut self, now: Now, catalog: &Catalog) {
+        let Some(expiry) = self.gate.poll_expiry(&self.node) else { return };
+        let mailbox = self.mailbox.clone();
+        let task = self.node.runtime.spawn(async move { mailbox.tell(ConnectionMail::Expiry(Box::new(expiry.await))) });
+        self.expiry.replace(task).iter().for_each(JoinHandle::abort);
+        self.renew_access(now, catalog);
     }
 
     /// The session's deadline has passed.
@@ -233,9 +254,9 @@ impl<S: Session> Driver<S> {
         replies.into_iter().map(|(request_id, reply)| ConnectionMail::Reply(request_id, reply)).collect()
     }
 
-    /// Records the common name of the client's verified certificate.
-    pub fn certify(&mut self, now: Now, name: Arc<str>) {
-        self.gate.certificate = Some(name.clone());
+    /// Records the subject of the client's verified certificate.
+    pub fn certify(&mut self, now: Now, subject: super::certificate::Subject) {
+        let name = self.gate.certificate.insert(Box::new(subject)).short_name().into();
         self.session.handle_event(now, &self.node.catalog.load(), Event::Certificate(name));
     }
 
@@ -260,8 +281,9 @@ impl<S: Session> Driver<S> {
                 return self.session.handle_event(now, &catalog, Event::Disconnect(STRANDED.into()));
             }
             let secret_bytes = secret_bytes(&request);
-            match self.gate.ask(&self.node, &catalog.access, request) {
+            match self.gate.ask(&self.node, &catalog.access, request, self.session.client_id()) {
                 Step::Done(verdict) => {
+                    self.follow_login(now, &catalog);
                     // A head may serve a signed request with the system's context, which names no user.
                     if let DriverReply::Granted(ctx) = &verdict {
                         self.meter.identify(ctx);
@@ -655,9 +677,7 @@ impl<S: Session> Drop for Driver<S> {
             }
             self.session.handle_end().into_iter().for_each(|submission| self.submit(submission));
         }
-        if let Some(check) = &self.check {
-            check.abort();
-        }
+        self.check.iter().chain(&self.expiry).for_each(JoinHandle::abort);
         if let Some(last) = self.activity.as_deref_mut() {
             self.metrics.update(last, Activity { channels: 0, publishers: 0, ..*last });
         }

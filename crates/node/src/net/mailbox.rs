@@ -8,6 +8,7 @@
 //! `kafka.inflight_requests_max` requests in flight and one watch per fetched partition. Consumers receive no more than
 //! their credit. An answer counts as fetch memory from the moment of its arrival.
 
+use crate::access::authentication::Verified;
 use crate::net::fetch_memory::{FetchMemory, Hold};
 use crate::net::loops::{LoopId, Sleeper};
 use contract::users::EditError;
@@ -35,6 +36,8 @@ pub enum ConnectionMail {
     Lost(ShardId),
     /// The result of a login request that took time.
     Checked(Checked),
+    /// The node has renewed the login, or the login has ended.
+    Expiry(Box<Result<Verified, contract::login::Revocation>>),
     /// Users or permissions changed. Wakes idle connections, so they check their access again.
     Access,
     /// An operator requests a snapshot of the connection.
@@ -60,7 +63,7 @@ impl ConnectionMail {
 /// The result of the slow part of a login request.
 #[derive(Debug)]
 pub enum Checked {
-    RightPassword,
+    Right(Box<Verified>),
     Refused,
     Edited(Result<(), EditError>),
     Redriven(contract::redrives::Redrives),

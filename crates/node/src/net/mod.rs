@@ -6,7 +6,7 @@
 pub mod accept;
 pub mod admission;
 pub mod busy_poll;
-mod certificate;
+pub mod certificate;
 mod client_hello;
 pub mod connection;
 mod deadlines;

@@ -2,15 +2,18 @@
 //! Reloads the certificate, the key and the client CA of every listener, after SIGHUP and after a change of the files.
 //!
 //! Must not know: the content of the files (`tls.rs`).
-//! Invariant: a listener keeps its old certificate until the new files load as a whole. Open connections go on.
+//! Invariant: a listener keeps its old certificate until the new files load as a whole. Open connections go on,
+//! unless a new revocation list names their certificate.
 
 use crate::net::listener::Endpoint;
+use crate::net::mailbox::ConnectionMail;
 use crate::net::tls::{Offer, Versions};
+use crate::node::Node;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
 
-/// A look costs three `stat` calls for each listener. A watch would miss a swapped symbolic link, as Kubernetes uses.
+/// A look costs up to four `stat` calls for each listener. A watch would miss a swapped symbolic link, as Kubernetes uses.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS of one listener, with the listener's names for the log.
@@ -31,7 +34,7 @@ impl Offered {
 }
 
 /// Runs until the process ends.
-pub async fn run(mut hangups: Signal, offers: Vec<Offered>) {
+pub async fn run(node: Arc<Node>, mut hangups: Signal, offers: Vec<Offered>) {
     let watch = |offered: Offered| Some((offered.offer.source()?.1.clone(), offered));
     let mut watched: Vec<_> = offers.into_iter().filter_map(watch).collect();
     loop {
@@ -43,11 +46,13 @@ pub async fn run(mut hangups: Signal, offers: Vec<Offered>) {
         if is_asked {
             tracing::info!(listeners = watched.len(), "SIGHUP: reloading the certificates");
         }
-        tokio::task::block_in_place(|| watched.iter_mut().for_each(|(seen, offered)| look(offered, seen, is_asked)));
+        tokio::task::block_in_place(|| {
+            watched.iter_mut().for_each(|(seen, offered)| look(&node, offered, seen, is_asked))
+        });
     }
 }
 
-fn look(offered: &Offered, seen: &mut Versions, is_asked: bool) {
+fn look(node: &Node, offered: &Offered, seen: &mut Versions, is_asked: bool) {
     let protocol = offered.protocol;
     let listener = &*offered.listener;
     let offer = &offered.offer;
@@ -58,5 +63,8 @@ fn look(offered: &Offered, seen: &mut Versions, is_asked: bool) {
     match offer.reload() {
         Ok(()) => tracing::info!(protocol, listener, "reloaded the certificate"),
         Err(error) => tracing::warn!(protocol, listener, error, "the listener keeps its old certificate"),
+    }
+    if files.client_crl.is_some() {
+        node.mailboxes.each(|mailbox| mailbox.tell(ConnectionMail::Access));
     }
 }

@@ -10,22 +10,23 @@
 //! A small device may ask for a maximum fragment length. rustls cannot confirm that extension, but the connection keeps
 //! its records within the length.
 
-use crate::net::certificate::{self, ClientVerifier};
+use crate::net::certificate::{self, ClientVerifier, Subject};
 use crate::net::client_hello::{self, HANDSHAKE};
 use crate::net::proxy_header;
 use crate::settings::TlsFiles;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, Error, PeerMisbehaved, RootCertStore, ServerConfig, ServerConnection};
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tls_config::provider;
 
 /// The TLS of one listener. A reload reaches all clones.
@@ -35,6 +36,8 @@ pub struct Offer {
     /// The files, and their versions at the start. A self-signed certificate has no files.
     source: Option<Arc<(TlsFiles, Versions)>>,
     expiry_ms: Arc<Mutex<Option<u64>>>,
+    /// The verifier of the last reload, if the listener has a revocation list.
+    reloaded: Arc<ArcSwapOption<ClientVerifier>>,
     allows_plaintext: bool,
 }
 
@@ -51,14 +54,20 @@ impl Offer {
     pub fn new(files: Option<&TlsFiles>, serves_grpc: bool) -> Result<Option<Offer>, String> {
         let source = files.map(|files| Arc::new((files.clone(), Versions::of(files))));
         let mut config = match files {
-            Some(files) => load(files)?,
+            Some(files) => load(files)?.0,
             None if serves_grpc => self_signed().map_err(|error| format!("cannot make a certificate: {error}"))?,
             None => return Ok(None),
         };
         config.alpn_protocols.extend(serves_grpc.then(|| b"h2".to_vec()));
         let allows_plaintext = files.is_none_or(|files| files.allows_plaintext);
         let expiry_ms = Arc::new(Mutex::new(files.and_then(first_expiry_ms)));
-        Ok(Some(Offer { config: Arc::new(ArcSwap::from_pointee(config)), source, expiry_ms, allows_plaintext }))
+        Ok(Some(Offer {
+            config: Arc::new(ArcSwap::from_pointee(config)),
+            source,
+            expiry_ms,
+            reloaded: Arc::default(),
+            allows_plaintext,
+        }))
     }
 
     /// The first expiry in the offered chain, in Unix milliseconds. `None` for a self-signed certificate.
@@ -81,11 +90,33 @@ impl Offer {
     /// A file is unreadable or invalid, or the key does not fit the certificate. The offer stays as it was.
     pub fn reload(&self) -> Result<(), String> {
         let Some((files, _)) = self.source() else { return Ok(()) };
-        let mut config = load(files)?;
+        let (mut config, verifier) = load(files)?;
         config.alpn_protocols.clone_from(&self.config.load().alpn_protocols);
         self.config.store(Arc::new(config));
+        self.reloaded.store(verifier.filter(|_| files.client_crl.is_some()));
         *self.expiry_ms.lock() = first_expiry_ms(files);
         Ok(())
+    }
+}
+
+/// The revocation lists against which one connection was last checked.
+#[derive(Default)]
+pub(super) struct RevocationCheck(Weak<ClientVerifier>);
+
+impl RevocationCheck {
+    /// Call this before reading the offer's configuration, so that no later reload goes unnoticed.
+    pub fn new(offer: &Offer) -> RevocationCheck {
+        RevocationCheck(offer.reloaded.load().as_ref().map(Arc::downgrade).unwrap_or_default())
+    }
+
+    /// Verifies the client's chain once after each reload.
+    pub fn is_newly_revoked(&mut self, offer: &Offer, chain: Option<&[CertificateDer<'_>]>) -> bool {
+        let (Some(verifier), Some([own, intermediates @ ..])) = (offer.reloaded.load_full(), chain) else {
+            return false;
+        };
+        let is_new = !std::mem::replace(&mut self.0, Arc::downgrade(&verifier)).ptr_eq(&self.0);
+        let revoked = Error::InvalidCertificate(CertificateError::Revoked);
+        is_new && verifier.verify_client_cert(own, intermediates, UnixTime::now()).err() == Some(revoked)
     }
 }
 
@@ -96,8 +127,11 @@ pub struct Versions(Vec<Option<(u64, i64, i64)>>);
 impl Versions {
     /// Call this before reading the files, so that no later change goes unnoticed.
     pub fn of(files: &TlsFiles) -> Versions {
-        let found =
-            [&files.certificate, &files.key].into_iter().chain(&files.client_ca).map(|file| file.metadata().ok());
+        let found = [&files.certificate, &files.key]
+            .into_iter()
+            .chain(&files.client_ca)
+            .chain(&files.client_crl)
+            .map(|file| file.metadata().ok());
         Versions(found.map(|found| found.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).collect())
     }
 }
@@ -110,25 +144,40 @@ fn self_signed() -> Result<ServerConfig, Box<dyn std::error::Error>> {
     Ok(builder.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?)
 }
 
-/// Loads a listener's certificate, key and optional client CA.
-fn load(files: &TlsFiles) -> Result<ServerConfig, String> {
+/// Loads a listener's certificate, key and optional client CA. Also returns the verifier of clients.
+fn load(files: &TlsFiles) -> Result<(ServerConfig, Option<Arc<ClientVerifier>>), String> {
     let identity = identity(files)?;
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
-    let builder = match &files.client_ca {
+    let verifier = files.client_ca.as_deref().map(|file| verifier(file, files.client_crl.as_deref())).transpose()?;
+    let builder = match verifier.clone() {
         None => builder.with_no_client_auth(),
-        Some(file) => {
-            let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-            let mut roots = RootCertStore::empty();
-            for certificate in certificates(file)? {
-                roots.add(certificate).map_err(|error| wrong(&error))?;
-            }
-            let verifier = ClientVerifier::new(roots, provider()).map_err(|error| wrong(&error))?;
-            builder.with_client_cert_verifier(Arc::new(verifier))
-        }
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
-    Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
+    Ok((builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity))), verifier))
+}
+
+fn verifier(ca_file: &Path, crl_file: Option<&Path>) -> Result<Arc<ClientVerifier>, String> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(ca_file)? {
+        roots.add(certificate).map_err(|error| format!("{}: {error}", ca_file.display()))?;
+    }
+    let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", crl_file.unwrap_or(ca_file).display());
+    let mut lists = Vec::new();
+    if let Some(file) = crl_file {
+        let bytes = std::fs::read(file).map_err(|error| wrong(&error))?;
+        let pem: Result<_, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
+        lists = pem.map_err(|error| wrong(&error))?;
+        // A file without PEM must be DER. An empty file thus fails, and does not lift every revocation.
+        if lists.is_empty() {
+            lists.push(bytes.into());
+        }
+    }
+    let hint = "A revocation list needs version 2, which `crlnumber` in OpenSSL's settings gives";
+    ClientVerifier::new(roots, &lists, provider())
+        .map(Arc::new)
+        .map_err(|error| wrong(&format_args!("{error}. {hint}")))
 }
 
 /// Pairs the certificate with its key. rustls's own comparison of both cannot read a certificate of version 1.
@@ -154,6 +203,7 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, 
 /// The TLS state of one connection.
 pub struct Tls {
     connection: rustls::Connection,
+    revocations: RevocationCheck,
     /// `None` once the first record is whole.
     greeting: Option<Greeting>,
     /// The client may still choose plaintext.
@@ -181,16 +231,31 @@ fn connection(config: Arc<ServerConfig>) -> Result<rustls::Connection, Error> {
 impl Tls {
     /// Returns `None` if rustls rejects the configuration.
     pub fn new(offer: &Offer) -> Option<Tls> {
+        let revocations = RevocationCheck::new(offer);
         let config = offer.config.load_full();
         let connection = connection(config.clone()).ok()?;
         let greeting = Some(Greeting { config, received: BytesMut::new() });
-        Some(Tls { connection, greeting, is_optional: offer.allows_plaintext, held_bytes: 0, unsealed_count: 0 })
+        Some(Tls {
+            connection,
+            revocations,
+            greeting,
+            is_optional: offer.allows_plaintext,
+            held_bytes: 0,
+            unsealed_count: 0,
+        })
     }
 
     /// Continues an outgoing connection after its handshake.
     pub fn dialled(mut connection: rustls::ClientConnection) -> Tls {
         connection.set_buffer_limit(None);
-        Tls { connection: connection.into(), greeting: None, is_optional: false, held_bytes: 0, unsealed_count: 0 }
+        Tls {
+            connection: connection.into(),
+            revocations: RevocationCheck::default(),
+            greeting: None,
+            is_optional: false,
+            held_bytes: 0,
+            unsealed_count: 0,
+        }
     }
 
     /// True if `received` are the first bytes of a client that may do without TLS and does so.
@@ -293,9 +358,14 @@ impl Tls {
         !self.connection.is_handshaking()
     }
 
-    /// The common name in the client's certificate.
-    pub fn client_name(&self) -> Option<String> {
-        certificate::common_name(self.connection.peer_certificates()?.first()?)
+    /// The subject of the client's certificate.
+    pub fn client_subject(&self) -> Option<Subject> {
+        Subject::of(self.connection.peer_certificates()?.first()?)
+    }
+
+    /// True once, after a reload has revoked the client's certificate.
+    pub fn is_newly_revoked(&mut self, offer: &Offer) -> bool {
+        self.revocations.is_newly_revoked(offer, self.connection.peer_certificates())
     }
 
     /// Queues `close_notify`.
@@ -328,6 +398,9 @@ fn explain(error: &Error) -> String {
         Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
             "the client's server name is invalid: give the client host names, or one IP address"
         }
+        Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => {
+            return format!("{error}: tls_client_crl needs the list of every authority in the client's chain");
+        }
         _ => return error.to_string(),
     };
     format!("{error}: {cause}. For an old device, end TLS in a proxy and set proxy_protocol_from")
@@ -346,6 +419,7 @@ mod tests {
             certificate: folder.join(certificate),
             key: folder.join(key),
             client_ca: None,
+            client_crl: None,
             allows_plaintext: false,
         }
     }

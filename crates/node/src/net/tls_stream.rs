@@ -4,14 +4,24 @@
 //! The first read or write runs the handshake. The handshake therefore runs in the connection's own task, and within
 //! the deadlines of the inner stream. Must not know: those deadlines, or the inner protocol.
 
+use super::certificate::Subject;
 use crate::net::tls::Offer;
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{Accept, TlsAcceptor, server};
 
-pub struct TlsStream<S>(Stage<S>);
+pub struct TlsStream<S> {
+    stage: Stage<S>,
+    offer: Offer,
+    revocations: super::tls::RevocationCheck,
+    client: ClientSubject,
+}
+
+/// The subject of the client's certificate, from the end of the handshake on.
+pub type ClientSubject = Arc<OnceLock<Option<Subject>>>;
 
 enum Stage<S> {
     Handshake(Box<Accept<S>>),
@@ -21,13 +31,15 @@ enum Stage<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     /// Uses the certificate that `offer` has now.
-    pub fn new(offer: &Offer, stream: S) -> TlsStream<S> {
-        TlsStream(Stage::Handshake(Box::new(TlsAcceptor::from(offer.config()).accept(stream))))
+    pub fn new(offer: &Offer, stream: S, client: ClientSubject) -> TlsStream<S> {
+        let revocations = super::tls::RevocationCheck::new(offer);
+        let stage = Stage::Handshake(Box::new(TlsAcceptor::from(offer.config()).accept(stream)));
+        TlsStream { stage, offer: offer.clone(), revocations, client }
     }
 
     /// Returns `None` after a failed handshake.
     pub fn inner(&self) -> Option<&S> {
-        match &self.0 {
+        match &self.stage {
             Stage::Handshake(handshake) => handshake.get_ref(),
             Stage::Open(stream) => Some(stream.get_ref().0),
             Stage::Failed => None,
@@ -35,13 +47,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     }
 
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut server::TlsStream<S>>>> {
-        if let Stage::Handshake(handshake) = &mut self.0 {
+        if let Stage::Handshake(handshake) = &mut self.stage {
             let outcome = ready!(Pin::new(&mut **handshake).poll(context));
             // A finished future must not be polled again.
-            self.0 = Stage::Failed;
-            self.0 = Stage::Open(Box::new(outcome?));
+            self.stage = Stage::Failed;
+            self.stage = Stage::Open(Box::new(outcome?));
         }
-        Poll::Ready(match &mut self.0 {
+        if let Stage::Open(stream) = &self.stage {
+            let chain = stream.get_ref().1.peer_certificates();
+            self.client.get_or_init(|| Subject::of(chain?.first()?));
+            if self.revocations.is_newly_revoked(&self.offer, chain) {
+                self.stage = Stage::Failed;
+            }
+        }
+        Poll::Ready(match &mut self.stage {
             Stage::Open(stream) => Ok(Pin::new(&mut **stream)),
             Stage::Handshake(_) | Stage::Failed => Err(io::ErrorKind::NotConnected.into()),
         })

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 
 /// The free texts of these sections name no place where a node stores anything. Every other free text is refused, so a
 /// future setting for a folder or a bucket is refused too.
-const HARMLESS_SECTIONS: [&str; 8] = ["admin.", "console.", "egress.", "http.", "node.", "oauth.", "sql.", "web."];
+const HARMLESS_SECTIONS: [&str; 9] =
+    ["admin.", "auth.http_", "console.", "egress.", "http.", "node.", "oauth.", "sql.", "web."];
 
 /// # Errors
 /// Another setting asks for lasting data.

@@ -37,8 +37,17 @@ pub struct File {
     pub listeners: Vec<ListenerTable>,
 }
 
-const LISTENER_TEXTS: [&str; 7] =
-    ["name", "bind", "namespace", "tls_certificate", "tls_key", "tls_client_ca", "proxy_protocol_from"];
+const LISTENER_TEXTS: [&str; 9] = [
+    "name",
+    "bind",
+    "namespace",
+    "tls_certificate",
+    "tls_key",
+    "tls_client_ca",
+    "tls_client_crl",
+    "principal_mapping_rules",
+    "proxy_protocol_from",
+];
 const LISTENER_SWITCHES: [&str; 4] =
     ["require_login", "allow_plaintext", "admit_any_certificate", "trust_proxy_certificates"];
 

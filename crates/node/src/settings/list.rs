@@ -57,6 +57,15 @@ contract::declare_settings! {
     auth_key_file: String = "auth.key_file", Kind::Text, "", None,
         "File of the master key that protects access keys and tokens. Created on first use. Empty = master.key in \
          data_dir. With storage = bucket, every node needs a copy of the file, and empty = a key in the bucket.";
+    auth_http_url: String = "auth.http_url", Kind::Text, "", None,
+        "Address of the service that judges the password of a name without a local user, and states its rights.";
+    auth_http_format: String = "auth.http_format", Kind::Choice(&["json", "form"]), "json", None,
+        "The body of a request to auth.http_url: json as EMQX sends it, or a form as RabbitMQ sends it.";
+    auth_http_timeout_ms: u64 = "auth.http_timeout_ms", Kind::Time { min_ms: 10, max_ms: 60 * SECOND }, "5s", None,
+        "A login is refused if auth.http_url takes longer.";
+    auth_http_cache_ms: u64 = "auth.http_cache_ms", Kind::Time { min_ms: SECOND, max_ms: 86_400 * SECOND }, "5m", None,
+        "How long an accepted login holds before the node asks auth.http_url again. Without an answer, an open \
+         connection ends after twice this time.";
     encryption_key_file: String = "encryption.key_file", Kind::Text, "", Some(("encryption-key-file", "FILE")),
         "File with the key that encrypts all stored data: 32 bytes in base64. Further lines hold older keys. Only a \
          new data directory or bucket can choose encryption. Empty = no encryption.";
@@ -65,12 +74,28 @@ contract::declare_settings! {
     encryption_allow_clear_tables: bool = "encryption.allow_clear_tables", Kind::Switch, "false", None,
         "Lets users of an encrypted broker keep topics as Iceberg tables, whose files are not encrypted.";
     oauth_jwks: String = "oauth.jwks", Kind::Text, "", None,
-        "File or https address of the keys that sign bearer tokens. The node contacts no other address.";
+        "File or https address of the keys that sign bearer tokens. Empty = discovery through oauth.issuer.";
     oauth_ca_file: String = "oauth.ca_file", Kind::Text, "", None,
-        "PEM file of the authorities that may certify the oauth.jwks server. Empty = the public authorities.";
-    oauth_issuer: String = "oauth.issuer", Kind::Text, "", None, "The iss claim that a bearer token must have.";
+        "PEM file of the authorities that may certify the identity provider. Empty = the public authorities.";
+    oauth_issuer: String = "oauth.issuer", Kind::Text, "", None,
+        "The address of the OpenID Connect provider, exactly as in the iss claim of its tokens.";
     oauth_audience: String = "oauth.audience", Kind::Text, "", None, "The aud claim that a bearer token must have.";
-    oauth_user_claim: String = "oauth.user_claim", Kind::Text, "sub", None, "The claim that names the user.";
+    oauth_user_claim: String = "oauth.user_claim", Kind::Text, "sub", None,
+        "The claim that names the user, who becomes oidc:NAME. Of several claims with commas between them, the first \
+         that a token has.";
+    oauth_scope_prefix: String = "oauth.scope_prefix", Kind::Text, "", None,
+        "Only scopes with this prefix give rights. Empty = oauth.audience and a dot.";
+    oauth_role_claims: String = "oauth.role_claims", Kind::Text, "roles,realm_access.roles", None,
+        "The claims that list a user's roles or groups, with commas between them.";
+    oauth_role_mapping: String = "oauth.role_mapping", Kind::Text, "", None,
+        "Gives the values of oauth.role_claims their roles or scopes, such as: sre = operator; shop = developer@shop. \
+         Empty = the values count as scopes.";
+    oauth_client_id: String = "oauth.client_id", Kind::Text, "", None,
+        "The console's client at the provider. Turns on single sign-on and `polylog login`.";
+    oauth_client_secret_file: String = "oauth.client_secret_file", Kind::Text, "", None,
+        "File that holds the secret of oauth.client_id. Empty = a public client.";
+    oauth_scopes: String = "oauth.scopes", Kind::Text, "openid profile email", None,
+        "The scopes that single sign-on asks for. Many providers need offline_access for a refresh token.";
 
     bucket_url: String = "bucket.url", Kind::Text, "", Some(("bucket", "URL")),
         "The bucket of tiered and bucket storage: s3://NAME or s3://NAME/PREFIX. Credentials come from the AWS_ \
@@ -127,6 +152,11 @@ contract::declare_settings! {
     http_tls_key: String = "http.tls_key", Kind::Text, "", None, "PEM file of the key of http.tls_certificate.";
     http_tls_client_ca: String = "http.tls_client_ca", Kind::Text, "", None,
         "PEM file of authorities. If set, a client of http.tls_bind needs a certificate from one of them, and a login.";
+    http_tls_client_crl: String = "http.tls_client_crl", Kind::Text, "", None,
+        "File with the revocation lists of the authorities in http.tls_client_ca.";
+    http_principal_mapping_rules: String = "http.principal_mapping_rules", Kind::Text, "", None,
+        "Maps a client certificate of http.tls_bind to a user, as Kafka's ssl.principal.mapping.rules does. The \
+         certificate then needs no further login.";
     http_public_url: String = "http.public_url", Kind::Text, "", None,
         "The origin at which browsers reach the console through a reverse proxy, such as https://mq.example.com.";
     http_proxy_protocol_from: String = "http.proxy_protocol_from", Kind::Text, "", None,

@@ -155,6 +155,11 @@ pub struct ListenerLogin {
     pub admits_unknown_users: bool,
     /// A verified certificate needs no user of its name.
     pub admits_any_certificate: bool,
+    pub mapping_rules: crate::access::certificates::MappingRules,
+    /// A certificate without a user and without mapping rules goes by its distinguished name, not its common name.
+    pub prefers_distinguished_name: bool,
+    /// The protocol creates no object that acts for its owner, so a fleet's logins need not be stored.
+    pub skips_leases: bool,
     pub grants: Grants,
 }
 
@@ -177,6 +182,8 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// If set, clients need a certificate signed by one of these CAs.
     pub client_ca: Option<PathBuf>,
+    /// The revocation lists of these CAs.
+    pub client_crl: Option<PathBuf>,
     /// The listener also serves clients without TLS.
     pub allows_plaintext: bool,
 }
@@ -391,10 +398,17 @@ fn https(settings: &Settings) -> Result<Option<(SocketAddr, TlsFiles)>, Settings
     let file = |text: &String| (!text.is_empty()).then(|| PathBuf::from(text));
     let certificate = file(&settings.http_tls_certificate);
     let key = file(&settings.http_tls_key);
+    let client_crl = file(&settings.http_tls_client_crl);
+    if settings.http_tls_client_ca.is_empty()
+        && (client_crl.is_some() || !settings.http_principal_mapping_rules.is_empty())
+    {
+        let why = "http.tls_client_crl and http.principal_mapping_rules need http.tls_client_ca".to_owned();
+        return Err(SettingsError { place: "http".to_owned(), why });
+    }
     match (settings.http_tls_bind, certificate, key, file(&settings.http_tls_client_ca)) {
         (None, None, None, None) => Ok(None),
         (Some(bind), Some(certificate), Some(key), client_ca) => {
-            Ok(Some((bind, TlsFiles { certificate, key, client_ca, allows_plaintext: false })))
+            Ok(Some((bind, TlsFiles { certificate, key, client_ca, client_crl, allows_plaintext: false })))
         }
         _ => {
             let why = "HTTPS needs http.tls_bind, http.tls_certificate and http.tls_key together".to_owned();
@@ -430,6 +444,7 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
         let mut certificate = None;
         let mut key_file = None;
         let mut client_ca = None;
+        let mut client_crl = None;
         let mut login = ListenerLogin::default();
         let mut allows_plaintext = false;
         let mut proxies = Proxies::default();
@@ -452,6 +467,8 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
                 "proxy_protocol_from" => proxies.networks = Proxies::read(text).map_err(wrong)?.networks,
                 "trust_proxy_certificates" => proxies.may_certify = is_on()?,
                 "tls_certificate" => certificate = Some(PathBuf::from(text)),
+                "tls_client_crl" => client_crl = Some(PathBuf::from(text)),
+                "principal_mapping_rules" => login.mapping_rules = text.parse().map_err(wrong)?,
                 "tls_key" => key_file = Some(PathBuf::from(text)),
                 "tls_client_ca" => client_ca = Some(PathBuf::from(text)),
                 _ => {
@@ -477,11 +494,14 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
         if proxies.may_certify && proxies.networks.is_empty() {
             return Err(missing("proxy_protocol_from"));
         }
-        if login.admits_any_certificate && client_ca.is_none() && !proxies.may_certify {
+        let reads_certificates = login.admits_any_certificate || !login.mapping_rules.is_empty();
+        if client_ca.is_none() && (client_crl.is_some() || (reads_certificates && !proxies.may_certify)) {
             return Err(missing("tls_client_ca"));
         }
         let tls = match (certificate, key_file) {
-            (Some(certificate), Some(key)) => Some(TlsFiles { certificate, key, client_ca, allows_plaintext }),
+            (Some(certificate), Some(key)) => {
+                Some(TlsFiles { certificate, key, client_ca, client_crl, allows_plaintext })
+            }
             (None, Some(_)) => return Err(missing("tls_certificate")),
             (Some(_), None) => return Err(missing("tls_key")),
             (None, None) if client_ca.is_some() => return Err(missing("tls_certificate")),

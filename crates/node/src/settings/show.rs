@@ -49,7 +49,9 @@ pub fn table(loaded: &Loaded) -> String {
          environment variable for kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS.\n\
          Declare further listeners in the \
          file as [[PROTOCOL.listener]], with name, bind and, where supported, advertise.\ntls_certificate and tls_key \
-         (PEM files) turn on TLS. tls_client_ca requires client certificates.\nnamespace sets the vhost of \
+         (PEM files) turn on TLS. tls_client_ca requires client certificates.\ntls_client_crl names their \
+         revocation lists, and principal_mapping_rules maps them to users as Kafka does.\n\
+         namespace sets the vhost of \
          clients that name none, and require_login = true refuses clients without credentials.\n\
          admit_any_certificate = true admits a valid certificate whose name is no user.\nproxy_protocol_from lists the \
          proxies that send a PROXY header, and trust_proxy_certificates = true accepts the certificates that they \

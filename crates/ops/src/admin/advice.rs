@@ -178,7 +178,7 @@ impl Checkup<'_> {
         let scope = Scope::system(&self.admin.host, namespace)?;
         let all = links_of(&scope).await?;
         let orphan_count = count_orphans(&scope).await?;
-        if self.admin.has(Right::Administer) {
+        if self.admin.has(Right::Operate) {
             self.report
                 .add(all.iter().filter_map(links::link_problem).chain(all.iter().filter_map(links::plaintext_link)));
             self.report.add(links::orphans(namespace, orphan_count));

@@ -154,20 +154,20 @@ impl Admin {
         let scopes: BTreeMap<&str, _> = scopes.iter().map(|scope| (&*scope.name, &scope.ctx)).collect();
         let silences: Vec<_> = AlertSilence::all(&documents).into_values().collect();
         let is_monitor = self.has(Right::Monitor);
-        let is_administrator = self.has(Right::Administer);
+        let sees_all = self.has(Right::Operate);
         for mut state in states {
             let name = state.object.name.as_str();
             let ctx = scopes.get(state.object.namespace.as_str());
             let is_visible = match (state.object.kind, ctx) {
                 // An administrator can grant any permission, and must not miss an alert for lack of one.
-                _ if is_administrator => true,
+                _ if sees_all => true,
                 (ObjectKind::User | ObjectKind::Node | ObjectKind::Shard, _) => is_monitor,
                 (ObjectKind::Link | ObjectKind::Site, _) => is_monitor,
                 (_, None) => false,
                 _ if state.object.is_cut => false,
                 (ObjectKind::Trigger | ObjectKind::Webhook, Some(ctx)) => {
                     let queue = format!("{}.{name}", state.object.kind.as_str());
-                    ctx.allows(Resource::Queue { namespace: ctx.namespace, name: &queue }, Action::Read)
+                    ctx.allows(Resource::Queue { namespace: ctx.namespace, name: &queue }, Action::Browse)
                 }
                 (kind, Some(ctx)) => {
                     let resource = match kind {
@@ -197,19 +197,19 @@ impl Admin {
     }
 
     pub fn alert_rules(&self, query: &Query) -> Result<Page<AlertRule>> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         page(store::rules(&self.documents_of_alerts()), query)
     }
 
     pub fn alert_rule(&self, name: &str) -> Result<AlertRule> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         store::rules(&self.documents_of_alerts()).remove(name).ok_or_else(|| AdminError::not_found("alert rule", name))
     }
 
     /// # Errors
     /// `Invalid` for a bad field. `Conflict` at 200 rules. An error also if another request changes the rule meanwhile.
     pub async fn save_alert_rule(&self, name: &str, change: AlertRuleChange) -> Result<Saved> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         check_name(name)?;
         let documents = self.documents_of_alerts();
         let mut rules = store::rules(&documents);
@@ -262,7 +262,7 @@ impl Admin {
     }
 
     pub fn alert_channels(&self, query: &Query) -> Result<Page<AlertChannel>> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let documents = self.documents_of_alerts();
         let board = self.host.outlet().board().lock();
         let rows = Channel::all(&documents).into_iter().map(|(name, channel)| {
@@ -288,7 +288,7 @@ impl Admin {
     /// # Errors
     /// `Invalid` for a bad field. `Conflict` at 16 channels. `Unavailable` if the master key cannot be saved.
     pub async fn save_alert_channel(&self, name: &str, new: NewAlertChannel) -> Result<SavedAlertChannel> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         check_name(name)?;
         let NewAlertChannel { kind, url, secret, severity_min } = new;
         if url.len() > URL_BYTES_MAX {
@@ -337,7 +337,7 @@ impl Admin {
 
     /// Lists the silences that have not ended.
     pub fn alert_silences(&self, query: &Query) -> Result<Page<AlertSilence>> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let all = AlertSilence::all(&self.documents_of_alerts());
         let now_ms = self.host.now().wall_ms;
         page(all.into_iter().filter(|(_, silence)| silence.until_ms > now_ms), query)
@@ -348,7 +348,7 @@ impl Admin {
     /// # Errors
     /// `Invalid` for a bad field. `Conflict` at 200 silences.
     pub async fn add_alert_silence(&self, new: NewAlertSilence) -> Result<AlertSilence> {
-        let author = self.require(Right::Administer)?.to_string();
+        let author = self.require(Right::Operate)?.to_string();
         let documents = self.documents_of_alerts();
         let now_ms = self.host.now().wall_ms;
         let given = |field, text| checked(field, text).map(|text| text.filter(|text| !text.is_empty()));
@@ -384,7 +384,7 @@ impl Admin {
     }
 
     fn find_alerting<T: Stored>(&self, name: &str) -> Result<(Documents, T)> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let documents = self.documents_of_alerts();
         let found = T::find(&documents, name).ok_or_else(|| AdminError::not_found(T::KIND, name))?;
         Ok((documents, found))
@@ -398,7 +398,7 @@ impl Admin {
         changes: Vec<Change>,
         words: &str,
     ) -> Result<()> {
-        registry::change_as(self, vec![documents.seen(T::KIND, name)], changes).await?;
+        registry::change_with_right(self, Right::Operate, vec![documents.seen(T::KIND, name)], changes).await?;
         self.trusted("").requester().changed(format_args!("{} {name}", T::KIND), words);
         Ok(())
     }

@@ -20,11 +20,13 @@ use std::sync::Arc;
 
 /// Answers the request of another node, which has verified the caller's login.
 pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
-    let Ok(Envelope { user, skips_permissions, observes, address, name, request }) = serde_json::from_slice(envelope)
+    let Ok(Envelope { user, entitlements, skips_permissions, observes, address, name, request }) =
+        serde_json::from_slice(envelope)
     else {
         return encoded::<()>(&Err(unreadable()));
     };
-    let admin = Admin { skips_permissions, observes, ..Admin::new(host, user.into(), address) };
+    let entitlements = entitlements.as_deref().map(kernel::auth::Entitlements::read);
+    let admin = Admin { entitlements, skips_permissions, observes, ..Admin::new(host, user.into(), address) };
     macro_rules! one_of {
         ($($kind:ty),+ $(,)?) => { $(
             if name == <$kind as PeerRequest>::NAME {

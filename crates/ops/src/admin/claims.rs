@@ -19,6 +19,17 @@ pub struct Claim {
     /// In Unix milliseconds.
     pub expires_at_ms: u64,
     pub basis: Basis,
+    /// The text of the login's entitlements. A job has none, and acts with its owner's leases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entitlements: Option<String>,
+}
+
+/// The user for whom a grant is issued.
+#[derive(Clone, Debug)]
+pub struct Grantee {
+    pub user: std::sync::Arc<str>,
+    pub entitlements: Option<kernel::auth::Entitlements>,
+    pub basis: Basis,
 }
 
 /// The reason for a grant, which decides how the grant ends.

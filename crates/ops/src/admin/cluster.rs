@@ -118,7 +118,7 @@ impl Admin {
 
     /// Returns after other nodes serve all shards of the node.
     pub async fn drain_node(&self, id: &str) -> Result<()> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         self.host.drain_node(NodeId(number("node", id)?)).await?;
         self.trusted("").requester().changed(format_args!("node {id}"), "drained");
         Ok(())
@@ -126,7 +126,7 @@ impl Admin {
 
     /// Ends a drain. Returns after the node is active; balancing then brings shards to the node.
     pub async fn resume_node(&self, id: &str) -> Result<()> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         self.host.resume_node(NodeId(number("node", id)?)).await?;
         self.trusted("").requester().changed(format_args!("node {id}"), "resumed");
         Ok(())
@@ -134,7 +134,7 @@ impl Admin {
 
     /// Returns after the new owner serves the shard, and pins the shard there. Format 3 has no stored pins.
     pub async fn move_shard(&self, id: &str, change: &ShardMove) -> Result<()> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let shard = number("shard", id)?;
         self.host.move_shard(ShardId(shard), NodeId(change.node)).await?;
         // The balancer rests from the move until the pin is stored.

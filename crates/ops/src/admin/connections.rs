@@ -386,7 +386,7 @@ impl PeerRequest for Close {
         let Close { id, reason } = self;
         let view = admin.view(*id).await?;
         if view.user.as_ref() != Some(&admin.user) {
-            admin.require(Right::Administer)?;
+            admin.require(Right::Operate)?;
         }
         admin.trusted("").requester().changed(format_args!("connection {id} from {}", view.peer), "closed");
         admin.host.close_connection(view.connection, reason);

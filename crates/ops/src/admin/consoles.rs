@@ -94,6 +94,9 @@ impl Admin {
             }
             (_, false) => caller.clone(),
         };
+        if kernel::auth::entitlements::is_external(&user) {
+            return Err(AdminError::invalid(format!("{user} is an external user, who logs in at the console itself")));
+        }
         let account = self.account(&user)?;
         if !Admin::new(self.host.clone(), user.clone(), self.address).has(Right::Manage) {
             return Err(AdminError::invalid(format!("user {user:?} needs the tag management")));

@@ -7,13 +7,13 @@
 //! - A grant opens one namespace and only the operations of [`Right::Connect`], whatever the user's tags are.
 //! - A grant carries the address of its client, so a worker lends nobody the trust of loopback.
 
-use super::claims::{Basis, Claim};
+use super::claims::{Basis, Claim, Grantee};
 use super::rights::Proof;
 use super::table_folders::namespace_folder;
 use super::{Admin, AdminError, ErrorKind, Result, Right};
-use contract::users::{GUEST, NAMESPACE_SETTING};
+use contract::users::GUEST;
+use kernel::auth::Admission;
 use kernel::auth::access::is_administrator;
-use kernel::auth::registry::DEFAULT_NAMESPACE;
 use sql_api::worker::{Grant, Login, Secret};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Admin {
         }
         // A user's worker holds the grant itself, and must not borrow the rights of the author's address.
         let address = if matches!(worker, Worker::Of(_)) { self.address } else { address };
-        self.grant(owner, namespace, address, Basis::Job)
+        self.grant(Grantee { user: owner.into(), entitlements: None, basis: Basis::Job }, namespace, address)
     }
 
     /// The user as whom the caller's statements run, and who owns the caller's jobs.
@@ -126,10 +126,14 @@ impl Admin {
             requester.refused("login", "insecure_allow_remote_guest", "login failed: the client is not on loopback");
             return Err(refused());
         }
-        let basis = self.host.check_secret(&login.user, &login.password.0, address).await?.ok_or_else(refused)?;
-        let account = self.account(&login.user)?;
-        let own_namespace = account.settings.get(NAMESPACE_SETTING).map_or(DEFAULT_NAMESPACE, |name| &**name);
-        self.grant(&login.user, login.namespace.as_deref().unwrap_or(own_namespace), address, basis)
+        let grantee = self.host.check_secret(&login.user, &login.password.0, address).await?;
+        // A token names its own user. The checks above have seen only the name that the client has sent.
+        let is_checked =
+            |it: &Grantee| *it.user == *login.user || (it.entitlements.is_some() && worker.serves(&it.user));
+        let grantee = grantee.filter(is_checked).ok_or_else(refused)?;
+        let client =
+            Admin::new(self.host.clone(), grantee.user.clone(), address).entitled(grantee.entitlements.clone());
+        self.grant(grantee, login.namespace.as_deref().unwrap_or(&client.home_namespace()), address)
     }
 
     /// Renews the grant of a session.
@@ -140,18 +144,21 @@ impl Admin {
         self.require(Right::Connect)?;
         match &self.proof {
             Proof::Grant(claim) if claim.basis != Basis::Job => {
-                self.grant(&claim.user, &claim.namespace, claim.address, claim.basis)
+                let grantee =
+                    Grantee { user: self.user.clone(), entitlements: self.entitlements.clone(), basis: claim.basis };
+                self.grant(grantee, &claim.namespace, claim.address)
             }
             _ => Err(AdminError::forbidden("only the grant of a SQL session can be renewed")),
         }
     }
 
-    /// The caller has checked that the recipient may act as `user`.
-    pub(super) fn grant(&self, user: &str, namespace: &str, address: IpAddr, basis: Basis) -> Result<Grant> {
+    /// The caller has checked that the recipient may act as the grantee.
+    pub(super) fn grant(&self, grantee: Grantee, namespace: &str, address: IpAddr) -> Result<Grant> {
+        let Grantee { user, entitlements, basis } = grantee;
         let catalog = self.host.catalog();
         let id = catalog.access.namespace(namespace).map(|found| found.id);
-        let id = id.filter(|id| catalog.access.principal(*id, user).is_some());
-        let (Some(id), Some(account)) = (id, catalog.access.user(user)) else {
+        let id = id.filter(|id| catalog.access.enter(*id, &user, entitlements.as_ref(), Admission::Member).is_some());
+        let (Some(id), Ok(account)) = (id, self.account_or_external(&user)) else {
             return Err(AdminError::forbidden(format!("user {user:?} has no permission in namespace {namespace:?}")));
         };
         let now_ms = self.host.now().wall_ms;
@@ -159,11 +166,12 @@ impl Admin {
             Basis::Key { ends_at_ms } => LIFETIME_MS.min(ends_at_ms.saturating_sub(now_ms)),
             Basis::Password | Basis::Job => LIFETIME_MS,
         };
-        let user = user.to_owned();
+        let user = user.to_string();
+        let entitlements = entitlements.map(|it| it.as_str().to_owned());
         let namespace = namespace.to_owned();
         let expires_at_ms = now_ms + lifetime_ms;
-        let claim = Claim { user, namespace, namespace_id: id.0, address, expires_at_ms, basis };
-        let token = Secret(self.host.sign_grant(&claim, account));
+        let claim = Claim { user, namespace, namespace_id: id.0, address, expires_at_ms, basis, entitlements };
+        let token = Secret(self.host.sign_grant(&claim, &account));
         let tables_url = Some(format!("{}/{}", self.host.tables_url(), namespace_folder(&claim.namespace, id)));
         Ok(Grant { user: claim.user, namespace: claim.namespace, token, lifetime_ms, tables_url })
     }

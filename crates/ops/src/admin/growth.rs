@@ -38,7 +38,7 @@ impl Admin {
     ///
     /// No shard can be removed, so an addition that another addition overtakes is refused.
     pub async fn add_shards(&self, addition: &ShardAddition) -> Result<ShardsAdded> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let count = addition.count;
         if !(1..COUNT_MAX).contains(&count) {
             return Err(AdminError::invalid(format!("add at least 1 shard; a cluster has at most {COUNT_MAX}")));

@@ -4,7 +4,7 @@
 //! Owns: the traits. Must not know: how the node reaches a shard or a connection. A host checks no rights.
 
 use super::Result;
-use super::claims::{Basis, Claim};
+use super::claims::{Claim, Grantee};
 use super::cluster::Cluster;
 use super::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
 use super::labels::Label;
@@ -98,7 +98,10 @@ pub trait Host: Send + Sync {
         user: &'a str,
         secret: &'a str,
         address: IpAddr,
-    ) -> Pending<'a, Result<Option<Basis>>>;
+    ) -> Pending<'a, Result<Option<Grantee>>>;
+
+    /// Verifies a token without logging anybody in. The error says why the token is refused.
+    fn inspect_token<'a>(&'a self, token: &'a str) -> Pending<'a, Result<Grantee>>;
 
     fn queries(&self) -> &dyn Queries;
 

@@ -96,7 +96,7 @@ pub fn no_limits() -> NewLimits {
 impl Admin {
     /// Lists all quotas. The name filters test the subject's first name.
     pub async fn quotas(&self, query: &Query) -> Result<Page<Quota>> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let catalog = self.host.catalog();
         let mut selector = Selector::new(query)?;
         for (subject, _) in catalog.access.quotas.all() {
@@ -133,7 +133,7 @@ impl Admin {
 
     /// Applies all limits of the change, or none.
     pub async fn change_quota(&self, change: &QuotaChange) -> Result<()> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let QuotaChange { user, client_id, namespace, address, limits } = change;
         let mut parts = Vec::new();
         for (party, name) in [
@@ -150,9 +150,9 @@ impl Admin {
 
     /// Changes the named limits of a user or a namespace, and keeps the other limits.
     pub async fn change_limits(&self, limited: Limited<'_>, limits: &NewLimits) -> Result<()> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         match limited {
-            Limited::User(name) => drop(self.account(name)?),
+            Limited::User(name) => drop(self.account_or_external(name)?),
             Limited::Namespace(name) => drop(self.namespace(name)?),
         }
         self.store_limits(&limited.subject(), limits).await

@@ -67,6 +67,7 @@ pub mod queues;
 mod quota_use;
 mod registry;
 mod rights;
+mod roles;
 pub mod rules;
 pub mod schemas;
 mod scope;
@@ -87,6 +88,7 @@ pub use scope::Scope;
 use contract::memory::Charge;
 use contract::tasks::Shared;
 use host::Host;
+use kernel::auth::Entitlements;
 use rights::Proof;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -102,6 +104,7 @@ pub struct Admin {
     /// Empty for the operator. No user has that name.
     user: Arc<str>,
     proof: Proof,
+    entitlements: Option<Entitlements>,
     /// Only [`Admin::unrestricted`] and [`Admin::operator`] set this flag.
     skips_permissions: bool,
     /// Only [`Admin::observing`] sets this field.
@@ -118,7 +121,23 @@ impl Admin {
     /// Acts as `user`, whose credentials the HTTP layer has verified.
     pub fn new(host: Arc<dyn Host>, user: Arc<str>, address: IpAddr) -> Admin {
         let proof = Proof::Login;
-        Admin { host, user, proof, skips_permissions: false, observes: None, owner: None, address, answer_memory: None }
+        Admin {
+            host,
+            user,
+            proof,
+            entitlements: None,
+            skips_permissions: false,
+            observes: None,
+            owner: None,
+            address,
+            answer_memory: None,
+        }
+    }
+
+    /// Adds the rights that the login has brought along. Without them, an external user acts with its leases.
+    #[must_use]
+    pub fn entitled(self, entitlements: Option<Entitlements>) -> Admin {
+        Admin { entitlements, ..self }
     }
 
     /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.
@@ -129,6 +148,7 @@ impl Admin {
     /// Acts as the holder of a SQL grant, which the HTTP layer has verified.
     pub fn of_grant(host: Arc<dyn Host>, claim: claims::Claim) -> Admin {
         let admin = Admin::new(host, claim.user.as_str().into(), claim.address);
+        let admin = admin.entitled(claim.entitlements.as_deref().map(Entitlements::read));
         Admin { proof: Proof::Grant(Arc::new(claim)), ..admin }
     }
 

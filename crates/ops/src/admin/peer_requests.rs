@@ -30,6 +30,8 @@ pub(super) trait PeerRequest: Serialize + DeserializeOwned + Sync {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Envelope {
     pub user: String,
+    #[serde(default)]
+    pub entitlements: Option<String>,
     pub skips_permissions: bool,
     pub observes: Option<Observed>,
     pub address: IpAddr,
@@ -76,7 +78,8 @@ impl Admin {
         let request = serde_json::value::to_raw_value(request).map_err(|_| unreadable())?;
         let user = self.user.to_string();
         let name = Q::NAME.to_owned();
-        serde_json::to_vec(&Envelope { user, skips_permissions, observes, address, name, request })
+        let entitlements = self.entitlements.as_ref().map(|it| it.as_str().to_owned());
+        serde_json::to_vec(&Envelope { user, entitlements, skips_permissions, observes, address, name, request })
             .map_err(|_| unreadable())
     }
 }

@@ -63,7 +63,7 @@ impl Admin {
     }
 
     fn shard_to_change(&self, id: &str) -> Result<ClusterShard> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         self.require_format(Format::V4, "a shard's pin or pool")?;
         let mut shards = self.host.cluster().shards.into_iter();
         shards.find(|shard| id.parse() == Ok(shard.id)).ok_or_else(|| AdminError::not_found("shard", id))

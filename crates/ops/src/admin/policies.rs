@@ -170,9 +170,14 @@ impl Admin {
     fn enter_as_policymaker(&self, namespace: &str, kind: PolicyKind) -> Result<Scope> {
         self.require(match kind {
             PolicyKind::Regular => Right::SetPolicies,
-            PolicyKind::Operator => Right::Administer,
+            PolicyKind::Operator => Right::Operate,
         })?;
-        self.enter(namespace)
+        let scope = self.enter(namespace)?;
+        if self.is_policymaker_in(&scope) {
+            return Ok(scope);
+        }
+        scope.ctx.refused("a policy", "tag", "access denied: the user is no developer in the vhost");
+        Err(AdminError::forbidden(format!("user {:?} needs the role developer@{namespace}", self.user)))
     }
 
     pub(super) async fn change_policies<T>(

@@ -10,7 +10,7 @@
 
 pub use super::query_page::SqlPage;
 
-use super::claims::Basis;
+use super::claims::{Basis, Grantee};
 use super::peer_requests::PeerRequest;
 use super::{Admin, AdminError, Result, Right};
 use schemars::JsonSchema;
@@ -58,7 +58,8 @@ impl Admin {
             return Err(AdminError::invalid(format!("a statement has at most {STATEMENT_BYTES_MAX} bytes")));
         }
         let user = self.sql_user(namespace, new.user.as_deref())?;
-        let grant = self.grant(&user, namespace, self.address, Basis::Password)?;
+        let grantee = Grantee { user: user.clone(), entitlements: self.entitlements_as(&user), basis: Basis::Password };
+        let grant = self.grant(grantee, namespace, self.address)?;
         let shown: String = new.statement.trim().chars().take(AUDITED_CHARS_MAX).collect();
         let id = format!("{}-{:032x}", self.node_id(), u128::from_le_bytes(self.host.random_bytes()));
         let queries = self.host.queries();

@@ -64,7 +64,7 @@ impl PeerRequest for ReadUses {
     type Answer = Uses;
 
     async fn answer(&self, admin: &Admin) -> Result<Uses> {
-        admin.require(Right::Administer)?;
+        admin.require(Right::Operate)?;
         let catalog = admin.host.catalog();
         let node = admin.node_id();
         let mut uses = Uses::new();

@@ -43,11 +43,21 @@ records!(UserDefinition in User, Namespace in Namespace, Grant in Grant);
 ///
 /// This node's tables can be old, and a request can wait. A deleted caller must not leave a new user behind.
 pub(super) async fn change_as(admin: &Admin, seen: Vec<Change>, changes: Vec<Change>) -> Result<Vec<Changed>> {
+    change_with_right(admin, Right::Administer, seen, changes).await
+}
+
+/// Like [`change_as`], for entries that a weaker right may change.
+pub(super) async fn change_with_right(
+    admin: &Admin,
+    right: Right,
+    seen: Vec<Change>,
+    changes: Vec<Change>,
+) -> Result<Vec<Changed>> {
     let key = AuthEntryKey::User(admin.user.clone());
     let current = || (!admin.is_operator()).then(|| (key.clone(), admin.host.catalog().access.entry(&key)));
     for _ in 0..ATTEMPTS_MAX {
         let caller = current();
-        admin.require(Right::Administer)?;
+        admin.require(right)?;
         let seen = [seen.as_slice(), caller.as_slice()].concat();
         match admin.host.change_registry(admin.trusted(""), seen, changes.clone()).await {
             Err(_) if current() != caller => {}
@@ -66,10 +76,32 @@ pub(super) async fn update<R: Record, T>(
     update_with(&*admin.host, |seen, changes| change_as(admin, seen, changes), key, edit).await
 }
 
+/// Like [`update`]. The `further` changes of the newest tables commit together with the record.
+pub(super) async fn update_along<R: Record, T>(
+    admin: &Admin,
+    key: AuthEntryKey,
+    edit: impl Fn(&mut Option<R>) -> Result<T>,
+    further: impl Fn(&kernel::auth::Access) -> Result<Vec<Change>>,
+) -> Result<T> {
+    let further = &further;
+    let store = |mut seen: Vec<Change>, mut changes: Vec<Change>| async move {
+        let access = admin.host.catalog().access.clone();
+        for (key, entry) in further(&access)? {
+            seen.push((key.clone(), access.entry(&key)));
+            changes.push((key, entry));
+        }
+        change_as(admin, seen, changes).await
+    };
+    update_with(&*admin.host, store, key, edit).await
+}
+
 /// Edits the caller's own account, whatever the caller's tags. The edit must not add a right.
 pub(super) async fn update_own_account(admin: &Admin, edit: impl Fn(&mut UserDefinition) -> Result<()>) -> Result<()> {
     let store = |seen, changes| admin.host.change_registry(admin.trusted(""), seen, changes);
     let edit = move |account: &mut Option<UserDefinition>| {
+        if kernel::auth::entitlements::is_external(&admin.user) {
+            account.get_or_insert_default();
+        }
         edit(account.as_mut().ok_or_else(|| AdminError::not_found("user", &admin.user))?)
     };
     update_with(&*admin.host, store, AuthEntryKey::User(admin.user.clone()), edit).await

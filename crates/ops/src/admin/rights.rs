@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The rights check of administration.
 //!
-//! Two checks apply. The user's tags decide which kinds of operations the user may call ([`Right`]). Inside a namespace
+//! Two checks apply. Tags and roles decide which kinds of operations the user may call ([`Right`]). Inside a namespace
 //! the kernel then checks each command against the user's permissions, exactly as for a client.
 //!
-//! Owns: the meaning of tags, and the only way for a caller to obtain a [`Scope`].
+//! Owns: the meaning of tags and roles, and the only way for a caller to obtain a [`Scope`].
 //! Must not know: how a secret is verified.
 
 use super::claims::{self, Claim};
 use super::{Admin, AdminError, Result, Scope};
-use kernel::auth::Principal;
-use kernel::auth::access::{ADMINISTRATOR, SUPERUSER, is_disabled};
+use kernel::auth::access::{ADMINISTRATOR, SUPERUSER};
+use kernel::auth::roles::Role;
+use kernel::auth::{Admission, Entitlements, Principal};
+use model::NamespaceId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -34,7 +36,9 @@ pub enum Right {
     Monitor,
     /// Change the policies of the permitted namespaces.
     SetPolicies,
-    /// Change users, namespaces, permissions, rules, limits and operator policies; close connections; move shards.
+    /// Drain nodes, move shards, close connections, see links; change quotas, operator policies and alerts.
+    Operate,
+    /// Change users, namespaces, permissions, rules, settings, links and keys; read the audit log.
     Administer,
 }
 
@@ -70,7 +74,17 @@ impl Right {
             Right::Manage => &["management", "monitoring", "policymaker", ADMINISTRATOR],
             Right::Monitor => &["monitoring", ADMINISTRATOR],
             Right::SetPolicies => &["policymaker", ADMINISTRATOR],
-            Right::Administer => &[ADMINISTRATOR],
+            Right::Operate | Right::Administer => &[ADMINISTRATOR],
+        }
+    }
+
+    /// The weakest role that gives the right.
+    fn role(self) -> Role {
+        match self {
+            Right::Connect | Right::Work | Right::Manage | Right::Monitor => Role::Viewer,
+            Right::SetPolicies => Role::Developer,
+            Right::Operate => Role::Operator,
+            Right::Administer => Role::Administrator,
         }
     }
 }
@@ -87,6 +101,9 @@ impl Admin {
         }
         let (Proof::Login, Some(tag)) = (&self.proof, right.tags().first()) else {
             let cause = match self.proof {
+                Proof::Login if self.account(user).is_err() && kernel::auth::entitlements::is_external(user) => {
+                    "the user's login has expired"
+                }
                 Proof::Login => "the user is disabled",
                 Proof::Grant(_) | Proof::OwnWorker => "a token of SQL does not open this operation",
             };
@@ -96,7 +113,7 @@ impl Admin {
         };
         let outcome = format_args!("access denied: the user lacks the tag {tag}");
         self.trusted("").requester().refused(format_args!("the right {right:?}"), "tag", outcome);
-        Err(AdminError::forbidden(format!("user {user:?} needs the tag {tag}")))
+        Err(AdminError::forbidden(format!("user {user:?} needs the tag {tag}, or the role {}", right.role().name())))
     }
 
     /// Returns a handle that needs no permission in any namespace, so that a backup or a restore is complete.
@@ -157,21 +174,50 @@ impl Admin {
         let host = self.host.clone();
         let user = self.user.clone();
         let proof = self.proof.clone();
-        Admin { host, user, proof, owner: self.owner.clone(), answer_memory: self.answer_memory.clone(), ..*self }
+        Admin {
+            host,
+            user,
+            proof,
+            entitlements: self.entitlements.clone(),
+            owner: self.owner.clone(),
+            answer_memory: self.answer_memory.clone(),
+            ..*self
+        }
     }
 
     /// True if the caller has `right`, for an answer that shows less without the right.
     pub fn has(&self, right: Right) -> bool {
         let catalog = self.host.catalog();
-        let account = catalog.access.user(&self.user).filter(|account| !is_disabled(account));
-        let mut tags = account.into_iter().flat_map(|account| &account.tags);
-        match self.proof {
-            Proof::OwnWorker => right == Right::Work,
-            Proof::Grant(_) => right == Right::Connect && account.is_some(),
-            Proof::Login if self.is_operator() => true,
-            Proof::Login if right.tags().is_empty() => account.is_some(),
-            Proof::Login => tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag)),
+        match (&self.proof, catalog.access.authority(&self.user, self.entitlements.as_ref())) {
+            (Proof::OwnWorker, _) => right == Right::Work,
+            (Proof::Login, _) if self.is_operator() => true,
+            (_, None) => false,
+            (Proof::Grant(_), Some(_)) => right == Right::Connect,
+            (Proof::Login, Some(authority)) => {
+                let mut roles = authority.bindings().chain(catalog.access.namespace_roles(&self.user));
+                right.tags().is_empty()
+                    || authority.tags().any(|tag| tag == SUPERUSER || right.tags().contains(&tag))
+                    || roles.any(|it| it.role >= right.role() && (it.namespace.is_none() || right != Right::Monitor))
+            }
         }
+    }
+
+    /// A tag gives [`Right::SetPolicies`] in every permitted namespace, and a role only within its reach.
+    pub(super) fn is_policymaker_in(&self, scope: &Scope) -> bool {
+        let catalog = self.host.catalog();
+        let authority = catalog.access.authority(&self.user, self.entitlements.as_ref());
+        self.has(Right::Operate)
+            || scope.ctx.principal.role() >= Some(Role::Developer)
+            || authority.is_some_and(|it| it.tags().any(|tag| Right::SetPolicies.tags().contains(&tag)))
+    }
+
+    /// The entitlements with which the caller acts as `user`. They never pass to another user.
+    pub(super) fn entitlements_as(&self, user: &str) -> Option<Entitlements> {
+        self.entitlements.clone().filter(|_| *self.user == *user)
+    }
+
+    pub(super) fn principal_in(&self, namespace: NamespaceId, admission: Admission) -> Option<Principal> {
+        self.host.catalog().access.enter(namespace, &self.user, self.entitlements.as_ref(), admission)
     }
 
     /// The caller as the log names it, with every right. Use this principal only after the checks of this file.
@@ -243,11 +289,10 @@ impl Admin {
         if self.skips_permissions {
             return Some(scope);
         }
-        let catalog = self.host.catalog();
         let namespace = scope.ctx.namespace;
-        let principal = match (self.observes, catalog.access.principal(namespace, &self.user)) {
+        let principal = match (self.observes, self.principal_in(namespace, Admission::Member)) {
             (Some(Observed::All), _) | (Some(Observed::Permitted), Some(_)) => {
-                catalog.access.observer(namespace, &self.user)
+                self.principal_in(namespace, Admission::Observer)
             }
             (_, principal) => principal,
         }?;

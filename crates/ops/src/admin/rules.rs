@@ -53,8 +53,8 @@ pub struct NewRule {
     /// `allow`, `deny` or `deny_by_default`. A denial wins over all other rules and permissions. A denial by default
     /// yields to a rule that allows a narrower name.
     pub effect: String,
-    /// `all`, `describe`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`, `alter_settings`,
-    /// `replicate` or `init_producer`.
+    /// `all`, `describe`, `browse`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`,
+    /// `alter_settings`, `replicate` or `init_producer`.
     pub action: String,
     /// `topic` (which includes exchanges and queues), `mqtt`, `group`, `transaction` or `namespace`.
     pub resource: String,
@@ -108,7 +108,11 @@ impl Admin {
     ) -> Result<Vec<Changed>> {
         self.require(Right::Administer)?;
         let namespace = Scope::system(&self.host, namespace)?.ctx.namespace;
-        super::registry::change_as(self, Vec::new(), vec![change(&self.parse_rule(rule)?, namespace)]).await
+        let rule = self.parse_rule(rule)?;
+        if rule.action == Some(Action::Browse) {
+            self.require_format(model::format::Format::V5, "the action browse")?;
+        }
+        super::registry::change_as(self, Vec::new(), vec![change(&rule, namespace)]).await
     }
 
     /// Translates a rule from the words of any protocol.
@@ -236,6 +240,7 @@ fn action_word(action: Option<Action>) -> &'static str {
     action.map_or("all", |action| match action {
         Action::Describe => "describe",
         Action::Read => "read",
+        Action::Browse => "browse",
         Action::Write => "write",
         Action::Create => "create",
         Action::Delete => "delete",

@@ -25,11 +25,12 @@ impl Admin {
     ///
     /// The namespace `/` has the name `default`, unless the caller has another namespace of that name.
     pub fn catalog_namespaces(&self) -> Result<BTreeMap<String, String>> {
-        let user = self.require(Right::Connect)?;
+        self.require(Right::Connect)?;
         let catalog = self.host.catalog();
         let permitted = catalog.access.namespaces().filter(|(name, namespace)| {
             let is_granted = self.granted_namespace().is_none_or(|granted| *granted == ***name);
-            is_granted && (self.is_operator() || catalog.access.principal(namespace.id, user).is_some())
+            is_granted
+                && (self.is_operator() || self.principal_in(namespace.id, kernel::auth::Admission::Member).is_some())
         });
         let mut names: BTreeMap<_, _> = permitted.map(|(name, _)| (name.to_string(), name.to_string())).collect();
         if !names.contains_key(DEFAULT_NAME)

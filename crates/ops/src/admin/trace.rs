@@ -165,7 +165,7 @@ impl Admin {
             Traced::Partition { namespace, topic, partition } => {
                 let scope = self.enter(namespace)?;
                 let place = topics::placement(&*topics::find(&scope, topic)?, partition)?;
-                if !scope.ctx.may_topic(topic, Action::Read) {
+                if !scope.ctx.may_topic(topic, Action::Browse) {
                     return Err(super::error::denied("read"));
                 }
                 let key = object_key(scope.ctx.namespace, place.partition, topic);
@@ -173,7 +173,7 @@ impl Admin {
             }
             Traced::Queue { namespace, name } => {
                 let scope = self.enter(namespace)?;
-                let key = object_key(scope.ctx.namespace, readable_queue(&scope, name).await?, name);
+                let key = object_key(scope.ctx.namespace, permitted_queue(&scope, name, Action::Browse).await?, name);
                 (Some(scope), key, Some((Some(namespace), Target::Queue(name.into()))))
             }
             Traced::Connection(id) => {
@@ -203,7 +203,7 @@ impl Admin {
         for scope in self.enter_each(namespace)? {
             for (target, until_ms) in Target::all(&scope.namespace.settings).filter(|(_, end)| now_ms < *end) {
                 let is_visible = match &target {
-                    Target::Queue(name) => scope.ctx.allows(queue(&scope, name), Action::Read),
+                    Target::Queue(name) => scope.ctx.allows(queue(&scope, name), Action::Browse),
                     Target::Connection(_) => self.has(Right::Administer),
                 };
                 if is_visible {
@@ -252,7 +252,7 @@ impl Admin {
         match subject {
             Traced::Partition { .. } => Err(AdminError::invalid("every topic is traced all the time")),
             Traced::Queue { namespace, name } => {
-                readable_queue(&self.enter(namespace)?, name).await?;
+                permitted_queue(&self.enter(namespace)?, name, Action::Read).await?;
                 Ok((Some(namespace), Target::Queue(name.into())))
             }
             Traced::Connection(id) => {
@@ -368,8 +368,8 @@ fn queue<'a>(scope: &Scope, name: &'a str) -> Resource<'a> {
     Resource::Queue { namespace: scope.ctx.namespace, name }
 }
 
-async fn readable_queue(scope: &Scope, name: &str) -> Result<PartitionId> {
-    if !scope.ctx.may(queue(scope, name), Action::Read) {
+async fn permitted_queue(scope: &Scope, name: &str, action: Action) -> Result<PartitionId> {
+    if !scope.ctx.may(queue(scope, name), action) {
         return Err(AdminError::forbidden("the user has no permission to read this queue"));
     }
     Ok(queues::stats(scope, name).await?.ok_or_else(|| AdminError::not_found("queue", name))?.queue.id)

@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Users: their credentials and their tags.
+//! Users: their credentials, their tags and their roles.
 //!
 //! Owns: the operations on users. Must not know: how a credential is derived or verified.
 //! Invariant: no shape carries a credential. Only [`Admin::credentials`] reveals stored hashes.
 
 use super::limits::{Limited, Limits};
 use super::listing::{Key, Row, Selector};
-use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
+use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry, roles};
 use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::Access;
 use kernel::auth::access::ADMINISTRATOR;
+use kernel::auth::entitlements::is_external;
 use kernel::auth::entries::{AuthEntryKey, UserDefinition};
+use kernel::auth::roles::Authority;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -22,6 +24,9 @@ pub struct User {
     pub name: String,
     /// The tags `management`, `monitoring`, `policymaker` and `administrator` give administrative rights.
     pub tags: Vec<String>,
+    /// `viewer`, `viewer@VHOST`, `developer@VHOST`, `operator` or `administrator`.
+    #[serde(default)]
+    pub roles: Vec<String>,
     /// The namespace for protocols that cannot name one. Null means `/`.
     pub namespace: Option<String>,
     /// The names of the user's access keys and tokens.
@@ -42,6 +47,8 @@ pub struct UserChange {
     pub namespace: Option<String>,
     /// Replaces all tags.
     pub tags: Option<Vec<String>>,
+    /// Replaces all roles: `viewer`, `viewer@VHOST`, `developer@VHOST`, `operator` or `administrator`.
+    pub roles: Option<Vec<String>>,
 }
 
 impl Row for User {
@@ -59,7 +66,8 @@ fn row(access: &Access, name: &str, account: &UserDefinition) -> User {
     let tags = account.tags.iter().map(ToString::to_string).collect();
     let keys = account.credentials.iter().filter_map(|key| users::key_name(key)).map(str::to_owned).collect();
     let namespace = account.settings.get(NAMESPACE_SETTING).map(ToString::to_string);
-    User { name: name.to_owned(), tags, namespace, keys, limits: Limited::User(name).limits(access) }
+    let roles = roles::written(access, name, &Authority { account: Some(account), entitlements: None });
+    User { name: name.to_owned(), tags, roles, namespace, keys, limits: Limited::User(name).limits(access) }
 }
 
 impl Admin {
@@ -68,9 +76,12 @@ impl Admin {
         let name = self.require(Right::Manage)?;
         let account = match self.is_operator() {
             true => Arc::new(UserDefinition { tags: vec![ADMINISTRATOR.into()], ..UserDefinition::default() }),
-            false => self.account(name)?,
+            false => self.account_or_external(name)?,
         };
-        Ok(row(&self.host.catalog().access, name, &account))
+        let access = &self.host.catalog().access;
+        let authority = Authority { account: Some(&account), entitlements: self.entitlements.clone() };
+        let tags = authority.tags().map(str::to_owned).collect();
+        Ok(User { tags, roles: roles::written(access, name, &authority), ..row(access, name, &account) })
     }
 
     pub fn users(&self, query: &Query) -> Result<Page<User>> {
@@ -95,7 +106,7 @@ impl Admin {
     /// Creates or changes a user. `None` keeps the current value.
     pub async fn save_user(&self, name: &str, secret: Option<Secret>, tags: Option<Vec<String>>) -> Result<Saved> {
         self.require(Right::Administer)?;
-        self.store_user(name, secret, tags, None).await
+        self.store_user(name, secret, tags, None, None).await
     }
 
     /// Creates or changes a user, who may stay without a password.
@@ -110,7 +121,7 @@ impl Admin {
         if let Some(namespace) = &change.namespace {
             self.namespace(namespace)?;
         }
-        self.store_user(name, secret, change.tags, change.namespace.as_deref()).await
+        self.store_user(name, secret, change.tags, change.roles, change.namespace.as_deref()).await
     }
 
     async fn store_user(
@@ -118,8 +129,10 @@ impl Admin {
         name: &str,
         secret: Option<Secret>,
         tags: Option<Vec<String>>,
+        roles: Option<Vec<String>>,
         namespace: Option<&str>,
     ) -> Result<Saved> {
+        let roles = roles.as_deref().map(roles::parse).transpose()?;
         let credentials = match secret {
             Some(Secret::Password(password)) if password.is_empty() => {
                 return Err(AdminError::invalid("a password cannot be empty"));
@@ -140,9 +153,13 @@ impl Admin {
             if let Some(tags) = &tags {
                 account.tags = tags.iter().map(|tag| tag.as_str().into()).collect();
             }
+            if let Some(roles) = &roles {
+                roles::put(account, roles);
+            }
             Ok(Saved { created })
         };
-        registry::update(self, AuthEntryKey::User(name.into()), edit).await
+        let grants = |access: &Access| roles.as_ref().map_or(Ok(Vec::new()), |it| self.role_changes(access, name, it));
+        registry::update_along(self, AuthEntryKey::User(name.into()), edit, grants).await
     }
 
     /// Deletes a user together with the user's permissions.
@@ -152,6 +169,11 @@ impl Admin {
             |account: &mut Option<UserDefinition>| account.take().ok_or_else(|| AdminError::not_found("user", name));
         registry::update(self, AuthEntryKey::User(name.into()), edit).await?;
         self.forget_limits(Limited::User(name)).await
+    }
+
+    /// An external user needs no stored account, and then has an empty one.
+    pub(super) fn account_or_external(&self, name: &str) -> Result<Arc<UserDefinition>> {
+        self.account(name).or_else(|error| if is_external(name) { Ok(Arc::default()) } else { Err(error) })
     }
 
     pub(super) fn account(&self, name: &str) -> Result<Arc<UserDefinition>> {

@@ -127,6 +127,8 @@ fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<
         if protocol.name == crate::heads::SQL_LINK {
             listener.login.grants = Grants::Admitted;
         }
+        listener.login.prefers_distinguished_name = protocol.name == crate::heads::WITH_DISTINGUISHED_NAMES;
+        listener.login.skips_leases = protocol.name == crate::heads::WITHOUT_OWNED_OBJECTS;
         match Bound::bind(protocol, &listener) {
             Ok(bound) => sockets.push(bound),
             Err(why) if listener.is_wanted => return Err(why),

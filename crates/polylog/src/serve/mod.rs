@@ -24,7 +24,7 @@ use contract::users::GUEST;
 use listeners::Listening;
 use member::Member;
 use node::access::logins::Logins;
-use node::access::{first_users, jwks};
+use node::access::{first_users, leases, sessions};
 use node::bucket::constants::Constants;
 use node::bucket::replica::{self, Replica};
 use node::bucket::tiering::{self, Tiering};
@@ -151,7 +151,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         protocols.iter().flat_map(|listening| &listening.endpoints).filter_map(|endpoint| Offered::of(endpoint));
     let offers: Vec<_> = offers.chain(https_offer).collect();
     server.start_alerts(offers.iter().map(|offered| offered.offer.clone()).collect());
-    runtime.spawn(renewal::run(hangups, offers));
+    runtime.spawn(renewal::run(node.clone(), hangups, offers));
     server.show_listeners(protocols.iter().flat_map(Listening::shapes).collect());
     let sql = sql::start(loaded, server.clone(), shared.clone())?;
     node::services::start(&shared, &loaded.values)?;
@@ -361,9 +361,11 @@ fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
     inventory::watch_shards(node);
     timers::start(node);
     spare_memory::start(node, &budget::divide(settings).limits);
-    if let Some(issuer) = &node.logins.issuer {
-        node.runtime.spawn(jwks::refresh(issuer.keys.clone()));
+    if let Some(provider) = &node.logins.provider {
+        node.runtime.spawn(provider.clone().refresh_keys());
     }
+    node.runtime.spawn(leases::run(node.clone()));
+    node.runtime.spawn(sessions::run(node.clone()));
     node.runtime.spawn(logging::renew_limit());
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });

@@ -26,7 +26,7 @@ fn may_see(ctx: &Ctx, id: &Id, entry: Option<&Entry>) -> bool {
     let owner = entry.and_then(|entry| entry.definition.owner.user.as_deref());
     let may = |name: &String, action| ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, action);
     // Nobody needs the right to read a queue that never exists, so the right to configure its name is enough.
-    let sees = |name: &String| may(name, Action::Read) || (!id.kind.has_queues() && may(name, Action::Create));
+    let sees = |name: &String| may(name, Action::Browse) || (!id.kind.has_queues() && may(name, Action::Create));
     (owner.is_some() && owner == ctx.user().map(|user| &**user)) || id.guarded_names().iter().any(sees)
 }
 
@@ -109,7 +109,7 @@ impl Events {
         let name = &kind.queue(&id.name);
         // The second question writes the log line of the refusal.
         if !may_see(&call.ctx, &id, entry)
-            && !call.ctx.may(Resource::Queue { namespace: id.namespace, name }, Action::Read)
+            && !call.ctx.may(Resource::Queue { namespace: id.namespace, name }, Action::Browse)
         {
             return Err(EventsError::Denied(format!("seeing the {id} needs the right to read queue {name}")));
         }

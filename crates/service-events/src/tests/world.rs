@@ -265,7 +265,7 @@ impl World {
         let grant = rights.map(|rights| {
             let [change, write, read] = rights.map(Arc::from);
             let names = NameGrant { change, write, read, nameless_topic: "amq.default".into() };
-            AuthEntry::Grant(Grant { names: Some(names), keys: Vec::new() })
+            AuthEntry::Grant(Grant { names: Some(names), ..Grant::default() })
         });
         self.access.apply(AuthEntryKey::User("root".into()), Some(AuthEntry::User(UserDefinition::default())));
         self.access.apply(AuthEntryKey::User(name.into()), rights.map(|_| AuthEntry::User(UserDefinition::default())));

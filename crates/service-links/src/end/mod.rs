@@ -305,7 +305,7 @@ impl Session for End {
             Event::Access(Err(Revocation::UserDeleted)) => {
                 self.end(Ending::Fault("the link's user was deleted".into()))
             }
-            Event::Access(Err(Revocation::AccessWithdrawn)) => {
+            Event::Access(Err(Revocation::AccessWithdrawn | Revocation::Expired)) => {
                 self.end(Ending::Fault("the link's user has lost its permission in the vhost".into()));
             }
             Event::Disconnect(reason) => self.end(Ending::Fault(reason.to_string())),

@@ -85,7 +85,7 @@ impl Caller {
             && !call::is_recent(signed, self.broker.now().wall_ms)
         {
             let why = "x-mq-date-time must have the form yyyyMMddTHHmmssZ, and lie within a day of the broker's clock";
-            let user = Some(&**user);
+            let user = Some(&**user).filter(|key| !contract::login::is_token(key.as_bytes()));
             let address = Some(self.address.ip());
             let protocol = Some("rocketmq");
             Requester { user, address, protocol, vhost: None }.refused("a signature", "x-mq-date-time", why);

@@ -23,7 +23,7 @@ use model::{ConnectionId, Offset, RequestId};
 
 impl Journal {
     pub(crate) fn find(&mut self, ctx: &Ctx, request_id: RequestId, find: Find) {
-        let is_denied = |partition: &Partition| !allowed(ctx, &partition.hosted, Action::Read);
+        let is_denied = |partition: &Partition| !allowed(ctx, &partition.hosted, Action::Browse);
         if self.state.partitions.served(find.partition).is_some_and(is_denied) {
             return self.reply_after(
                 self.state.placement_lsn,

@@ -154,7 +154,7 @@ impl Admin {
     }
 
     async fn visible_jobs(&self, scope: &Scope, id: Option<u64>) -> Result<Vec<Job>> {
-        let is_visible = |job: &Job| self.has(Right::Administer) || job.owner.as_deref() == Some(&*self.user);
+        let is_visible = |job: &Job| self.has(Right::Operate) || job.owner.as_deref() == Some(&*self.user);
         Ok(store::load::<Progress>(scope, id).await?.into_iter().map(|it| it.job).filter(is_visible).collect())
     }
 

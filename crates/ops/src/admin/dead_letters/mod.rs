@@ -88,7 +88,7 @@ impl Admin {
         let mut candidates = Candidates::default();
         let ctx = &scope.ctx;
         let offer_queue = |name: &str, ready_count: u64| {
-            let is_readable = || ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Read);
+            let is_readable = || ctx.allows(Resource::Queue { namespace: ctx.namespace, name }, Action::Browse);
             if ready_count > 0 && self.owner_of_queue(name).is_none() && is_readable() {
                 candidates.offer(SourceKind::Queue, name);
             }
@@ -96,7 +96,7 @@ impl Admin {
         scope.index_queues(Some(QueueMeasure::Ready), offer_queue).await?;
         for topic in scope.catalog().topics(ctx) {
             // A dialect may open its own topics to more readers than the kernel does.
-            if is_telling(&topic.name) || ctx.allows_topic(&topic.name, Action::Read) {
+            if is_telling(&topic.name) || ctx.allows_topic(&topic.name, Action::Browse) {
                 candidates.offer(SourceKind::Topic, &topic.name);
             }
         }

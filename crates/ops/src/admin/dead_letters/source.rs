@@ -120,7 +120,13 @@ impl<'a> Source<'a> {
 
     /// Checks the right that a job needs beyond reading. A queue's reader may settle its messages anyway.
     pub fn check_job(&self, kind: JobKind) -> Result<()> {
+        let ctx = &self.scope.ctx;
+        let letters = kernel::auth::Resource::SomeCopy { namespace: ctx.namespace, name: self.name };
         match (&self.store, kind) {
+            // A job marks letters as done, for which the right to browse them is not enough.
+            (Store::Topic { .. }, _) if !ctx.may(letters, kernel::auth::Action::Read) => {
+                Err(crate::admin::error::denied("read"))
+            }
             (Store::Topic { topic, dialect, .. }, JobKind::Discard) => dialect.check_discard(self.scope, topic),
             _ => Ok(()),
         }

@@ -10,10 +10,11 @@ use crate::admin::namespaces::NamespaceChange;
 use crate::admin::permissions::{NewKeyPermission, NewPermission};
 use crate::admin::rules::{ALL_USERS, NewRule, Rule};
 use crate::admin::users::UserChange;
-use crate::admin::{Admin, AdminError, Query, Result};
+use crate::admin::{Admin, AdminError, Query, Result, roles};
 use kernel::auth::access::{is_administrator, is_disabled};
 use kernel::auth::entries::UserDefinition;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
+use kernel::auth::roles::Authority;
 use serde_json::json;
 
 pub static NAMESPACES: Section = Section {
@@ -40,7 +41,7 @@ pub static NAMESPACES: Section = Section {
 
 pub static USERS: Section = Section {
     shape: Shape {
-        defaults: || json!({ "tags": [], "namespace": DEFAULT_NAMESPACE }),
+        defaults: || json!({ "tags": [], "roles": [], "namespace": DEFAULT_NAMESPACE }),
         secrets: &["password", "password_hash"],
         ..Shape::OF_BROKER
     },
@@ -48,7 +49,10 @@ pub static USERS: Section = Section {
     list: pending!(|admin, _| {
         let all = admin.users(&Query::all())?;
         Ok(all
-            .map(|it| Found { role: role_of(admin, &it.name), row: picked(&it, &["name", "tags", "namespace"]) })
+            .map(|it| Found {
+                role: role_of(admin, &it.name),
+                row: picked(&it, &["name", "tags", "roles", "namespace"]),
+            })
             .rows)
     }),
     compare: pending!(|it| compare_user(it)),
@@ -154,8 +158,17 @@ fn compare_user(user: &mut Object) -> Result<Effect> {
     if !user.secrets.is_empty() && (user.is_new() || user.admin.credentials(user.name())?.is_empty()) {
         user.row["password"] = "…".into();
     }
-    let tags = user.request::<UserChange>()?.tags.into_iter().flatten().map(Into::into).collect();
-    if **user.admin.caller() == *user.name() && !can_administer(&UserDefinition { tags, ..UserDefinition::default() }) {
+    let change: UserChange = user.request()?;
+    let tags = change.tags.into_iter().flatten().map(Into::into).collect();
+    let mut account = UserDefinition { tags, ..UserDefinition::default() };
+    let mut roles = change.roles.unwrap_or_default();
+    roles::put(&mut account, &roles::parse(&roles)?);
+    // The broker lists roles in this order.
+    roles.sort();
+    user.row["roles"] = roles.into();
+    let is_entitled = Authority { account: None, entitlements: user.admin.entitlements.clone() }.is_administrator();
+    if **user.admin.caller() == *user.name() && (is_disabled(&account) || !(is_entitled || is_administrator(&account)))
+    {
         return Ok(Effect::Refused("the caller would no longer be an administrator"));
     }
     Ok(Effect::Safe)

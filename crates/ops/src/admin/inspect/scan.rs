@@ -51,7 +51,7 @@ impl Source {
     /// The topic is missing, or the caller may not read the topic.
     pub fn topic(scope: &Scope, name: &str) -> Result<Source> {
         let topic = topics::find(scope, name)?;
-        if scope.ctx.may_topic(name, Action::Read) { Ok(Source::Topic(topic)) } else { Err(denied("read")) }
+        if scope.ctx.may_topic(name, Action::Browse) { Ok(Source::Topic(topic)) } else { Err(denied("read")) }
     }
 
     /// A stream is a topic.

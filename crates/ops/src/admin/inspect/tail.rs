@@ -239,7 +239,7 @@ fn tap_key<'a>(
         None | Some(Kind::Pattern) => Resource::EveryKey { namespace, topic: name, filter },
         Some(_) => Resource::Route { namespace, name },
     };
-    if !viewer.ctx.may(resource, Action::Read) {
+    if !viewer.ctx.may(resource, Action::Browse) {
         return Err(AdminError::forbidden(format!(
             "the user has no permission to read these keys of exchange {name:?}"
         )));

@@ -59,10 +59,10 @@ pub enum LinkDeletion {
 impl Admin {
     /// Lists the links of one namespace, or of all namespaces. The rows lack the certificates.
     pub async fn links(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Link>> {
-        self.require(Right::Administer)?;
+        self.require(Right::Operate)?;
         let mut selector = Selector::new(query)?;
         let links = match namespace {
-            Some(namespace) => links_of(&self.enter_links(namespace)?).await?,
+            Some(namespace) => links_of(&self.watch_links(namespace)?).await?,
             None => all_links(&self.host).await?,
         };
         for link in links {
@@ -72,7 +72,7 @@ impl Admin {
     }
 
     pub async fn link(&self, namespace: &str, name: &str) -> Result<Link> {
-        let scope = self.enter_links(namespace)?;
+        let scope = self.watch_links(namespace)?;
         Ok(rows::link(&scope.catalog(), &scope.name, find(&scope, name).await?))
     }
 
@@ -170,7 +170,13 @@ impl Admin {
 
     pub(super) fn enter_links(&self, namespace: &str) -> Result<Scope> {
         self.require(Right::Administer)?;
-        // Unchecked: an administrator can grant any permission.
+        self.watch_links(namespace)
+    }
+
+    /// Like [`Admin::enter_links`], only to read the state of links.
+    pub(super) fn watch_links(&self, namespace: &str) -> Result<Scope> {
+        self.require(Right::Operate)?;
+        // Unchecked: an administrator can grant any permission, and an operator has a role in every namespace.
         Ok(Scope::system(&self.host, namespace)?.acting_as(self.trusted(namespace).owning_nothing()))
     }
 

@@ -25,7 +25,7 @@ const LOCAL_USERS_MAX: usize = 100;
 
 impl Admin {
     pub async fn site(&self, namespace: &str) -> Result<Site> {
-        let scope = self.enter_links(namespace)?;
+        let scope = self.watch_links(namespace)?;
         let site_status = scope.catalog().site_status(scope.ctx.namespace);
         Ok(Site {
             namespace: scope.name.to_string(),

@@ -60,7 +60,8 @@ impl Admin {
     pub fn home_namespace(&self) -> Arc<str> {
         let catalog = self.host.catalog();
         let own = catalog.access.user(&self.user).and_then(|account| account.settings.get(NAMESPACE_SETTING));
-        own.map_or(DEFAULT_NAMESPACE, |name| &**name).into()
+        let reached = || catalog.access.only_namespace(&self.user, self.entitlements.as_ref()).map(Arc::from);
+        own.cloned().or_else(reached).unwrap_or_else(|| DEFAULT_NAMESPACE.into())
     }
 }
 

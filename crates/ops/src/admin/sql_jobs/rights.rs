@@ -11,7 +11,6 @@
 
 use super::noun;
 use crate::admin::{Admin, AdminError, Result, Scope, registry};
-use kernel::auth::access::is_administrator;
 use kernel::auth::entries::UserDefinition;
 use kernel::auth::{Action, Resource};
 use service_sql::message::{OWNER_MARK, Owner, Shown, errors_topic, state_topic};
@@ -66,7 +65,9 @@ pub(super) fn reads_output(scope: &Scope, shown: &Shown) -> bool {
 impl Admin {
     /// True for an administrator, also inside a SQL session.
     pub(super) fn administers_sql(&self) -> bool {
-        self.is_operator() || self.account(&self.user).is_ok_and(|account| is_administrator(&account))
+        let access = &self.host.catalog().access;
+        self.is_operator()
+            || access.authority(&self.user, self.entitlements.as_ref()).is_some_and(|it| it.is_administrator())
     }
 
     fn controls(&self, shown: &Shown) -> bool {
@@ -76,11 +77,11 @@ impl Admin {
     /// A statement names its inputs, and a failure can quote a record.
     pub(super) fn sees(&self, scope: &Scope, shown: &Shown) -> bool {
         let Definition { kind, topic, inputs, .. } = &shown.object.definition;
-        let on_topic = if matches!(kind, Kind::Sink | Kind::View) { Action::Describe } else { Action::Read };
+        let on_topic = if matches!(kind, Kind::Sink | Kind::View) { Action::Describe } else { Action::Browse };
         self.controls(shown)
             || (scope.ctx.allows_topic(&shown.object.name, Action::Describe)
                 && scope.ctx.allows_topic(topic, on_topic)
-                && inputs.iter().all(|input| scope.ctx.allows_topic(input, Action::Read)))
+                && inputs.iter().all(|input| scope.ctx.allows_topic(input, Action::Browse)))
     }
 
     pub(super) fn check_control(&self, scope: &Scope, shown: &Shown) -> Result<()> {
@@ -98,15 +99,16 @@ impl Admin {
     pub(super) fn author(&self, namespace: &str, named: Option<&str>) -> Result<(Admin, Scope)> {
         self.check_changeable(&self.enter_as_client(namespace)?)?;
         let author = Admin::new(self.host.clone(), self.sql_user(namespace, named)?, self.address);
-        let author = Admin { proof: self.proof.clone(), ..author };
-        author.account(&author.user)?;
+        let author = Admin { proof: self.proof.clone(), entitlements: self.entitlements_as(&author.user), ..author };
+        author.account_or_external(&author.user)?;
         author.enter_as_client(namespace).map(|scope| (author, scope))
     }
 
     /// The caller as an owner. The first call marks the account, so that no later user of this name is the owner.
     pub(super) async fn as_owner(&self) -> Result<Owner> {
         let name = self.user.to_string();
-        let stored = || Ok::<_, AdminError>(self.account(&name)?.settings.get(OWNER_MARK).map(ToString::to_string));
+        let stored =
+            || Ok::<_, AdminError>(self.account_or_external(&name)?.settings.get(OWNER_MARK).map(ToString::to_string));
         if stored()?.is_none() {
             let mark = format!("{:x}", self.new_sql_id());
             let edit = |account: &mut UserDefinition| {

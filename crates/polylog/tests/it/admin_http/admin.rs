@@ -120,6 +120,22 @@ fn audit_lines(node: &Node, user: &str) -> Vec<Value> {
     node.log().into_iter().filter(|line| contains(line, &expected)).collect()
 }
 
+/// A viewer gets every answer that the tag `management` gets, and is refused every change.
+fn check_viewer(broker: &Broker, operation: &Value, user: &str, request: &str) {
+    const QUESTIONS: [&str; 4] = ["search", "tail", "test_routing", "test_trigger"];
+    /// These operations change nothing, and depend on the caller in another way.
+    const UNJUDGED: [&str; 4] = ["console_login", "job", "sql_heartbeat", "sql_login"];
+    let is_one_of = |ids: &[&str]| ids.iter().any(|id| operation["operationId"] == *id);
+    let is_peek = is_one_of(&["take"]) && !request.contains("settlement");
+    let is_question = request.starts_with("GET") || is_peek || is_one_of(&QUESTIONS);
+    if is_one_of(&UNJUDGED) || request.contains("dry_run") || (is_question && user == "guest") {
+        return;
+    }
+    let (status, answer) = broker.send("viewer", JSON, request);
+    let wanted: &[u16] = if is_question { &[200] } else { &[403, 404] };
+    assert!(wanted.contains(&status), "a viewer's {request}: {status} {answer}");
+}
+
 /// Finds the documented operation of a request.
 fn operation<'a>(document: &'a Value, request: &str) -> &'a Value {
     let mut words = request.split([' ', '?']);
@@ -140,6 +156,7 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     broker.add_user("outsider", "management", r#"{"configure":"","write":"","read":""}"#);
     broker.add_user("management", "management", EVERYTHING);
     broker.add_user("policymaker", "policymaker", EVERYTHING);
+    broker.ok(r#"PUT /v1/users/viewer {"password":"viewer","roles":["viewer"]}"#);
     let mut producer = Client::connect(broker.node.kafka);
     producer.make_topic("log");
     producer.produce("log", &[b"zero", b"one", b"\xff"]);
@@ -191,6 +208,9 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
                 _ => &[403, 404],
             };
             assert!(refusals.contains(&broker.status(weaker, request)), "{weaker:?} may {request}");
+        }
+        if status.starts_with('2') {
+            check_viewer(&broker, operation(&document, request), user, request);
         }
         let audit_count = || audit_lines(&broker.node, user).len();
         let audit_count_before = audit_count();

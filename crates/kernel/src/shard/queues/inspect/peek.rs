@@ -32,7 +32,7 @@ impl QueueOps<'_> {
 
     /// Finds a queue for a peek or a browse. Unlike a client, the broker may look into any exclusive queue.
     pub(super) fn queue_to_look_at(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
-        match self.find_queue(ctx, name, Action::Read) {
+        match self.find_queue(ctx, name, Action::Browse) {
             Err(QueueError::Locked) if !ctx.principal.is_client() => {
                 self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)
             }
