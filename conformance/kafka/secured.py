@@ -96,6 +96,8 @@ class Secured:
             self.put(f"users/{user}", {"password": password(user)})
             if permitted:
                 self.put(f"permissions/{user}", {"configure": ".*", "write": ".*", "read": ".*"})
+                # A token never acts as the local user of its name.
+                self.put(f"users/oidc:{user}", {"roles": ["developer@/"]})
 
     def put(self, path, body):
         headers = {"Content-Type": "application/json", "Authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}

@@ -383,7 +383,10 @@ fn key_pair(key: u8) -> Ed25519KeyPair {
 /// A valid token, except that `field` has `value` in the header and in the claims.
 fn token(key: u8, field: &str, value: &Value) -> String {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-    let claims = json!({ "iss": "idp", "aud": ["other", "broker"], "sub": "guest", "exp": now_s + 3600 });
+    let claims = json!({
+        "iss": "idp", "aud": ["other", "broker"], "sub": "guest", "exp": now_s + 3600,
+        "scope": "broker.role:administrator",
+    });
     let parts = [json!({ "alg": "EdDSA", "kid": key.to_string() }), claims].map(|mut part| {
         part[field] = value.clone();
         base64::write_id(part.to_string().as_bytes())
@@ -401,7 +404,7 @@ fn only_a_current_token_of_the_configured_provider_logs_in() {
     assert!(bearer(&node, &first).is_some() && http_admits(&node, "--token", &first));
     let faults = json!({
         "alg": ["none", "HS256", null], "crit": [["x"]], "iss": ["foreign", null], "aud": ["other", null],
-        "sub": ["nobody", "", 1], "exp": [1, -1, null, "never"], "nbf": [1e18, "now"],
+        "sub": ["\n", "", 1], "exp": [1, -1, null, "never"], "nbf": [1e18, "now"],
     });
     for (field, values) in faults.as_object().unwrap() {
         for value in values.as_array().unwrap() {
@@ -413,6 +416,7 @@ fn only_a_current_token_of_the_configured_provider_logs_in() {
     assert!(bearer(&node, &token(3, "kid", &json!("1"))).is_none(), "a foreign key");
     operate(&dir, "user create root --admin --no-password");
     assert!(log_in(node.kafka, "OAUTHBEARER", &format!("n,a=root,\x01auth=Bearer {first}\x01\x01")).is_none());
+    assert!(!http_admits(&node, "--token", &token(1, "scope", &json!(""))), "the rights of the local guest");
     until(|| bearer(&node, &second).is_some());
     assert!(bearer(&node, &first).is_none(), "the provider has retired this key");
 }
