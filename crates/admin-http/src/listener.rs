@@ -10,10 +10,10 @@ use bytes::Bytes;
 use contract::memory::{Budget, Charge, Exhausted, Owner};
 use contract::tasks::Shared;
 use node::Node;
-use node::net::linger;
 use node::net::listener::Endpoint;
 use node::net::proxy::{Acceptor, Incoming};
 use node::net::visitors::Visitor;
+use node::net::{client_hello, linger};
 use ops::Metrics;
 use ops::admin::Admin;
 use ops::metrics::ProtocolMetrics;
@@ -137,7 +137,10 @@ impl Listener for BoundedListener {
             buffers: Shared::new(self.memory.open(peer.ip(), "http").charge()),
         };
         let timer = Box::pin(tokio::time::sleep(FIRST_HEAD_MAX));
-        (BoundedStream { stream, received, client, timer, metrics: self.metrics.protocol("http") }, peer)
+        (
+            BoundedStream { stream, received, is_silent: true, client, timer, metrics: self.metrics.protocol("http") },
+            peer,
+        )
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -153,6 +156,8 @@ pub struct BoundedStream {
     stream: TcpStream,
     /// Bytes that precede those of the socket.
     received: Bytes,
+    /// No byte has arrived yet.
+    is_silent: bool,
     pub client: Client,
     timer: Pin<Box<Sleep>>,
     metrics: Arc<ProtocolMetrics>,
@@ -205,6 +210,11 @@ impl AsyncRead for BoundedStream {
         };
         let count = buffer.filled().len() - before;
         self.metrics.received.add(count as u64);
+        let is_first = count > 0 && std::mem::take(&mut self.is_silent);
+        if is_first && !self.client.is_tls && client_hello::opens_handshake(&buffer.filled()[before..]) {
+            self.client.refused("protocol", &format!("closed: {}", client_hello::UNEXPECTED));
+            return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
+        }
         let mut state = self.client.connection.state.lock();
         if state.deadline.is_some() {
             state.head_bytes += count;

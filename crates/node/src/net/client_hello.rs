@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finds the maximum fragment length that a TLS client asks for. rustls ignores that extension.
+//! Recognises a TLS client, and finds the maximum fragment length that it asks for. rustls ignores that extension.
 //!
 //! Must not know: connections. rustls validates the message, so a malformed one only has no length here.
 //! Source: RFC 8446, sections 4.1.2 and 5.1; RFC 6066, section 4.
@@ -8,6 +8,14 @@
 pub const HANDSHAKE: u8 = 0x16;
 const RECORD_HEADER_BYTES: usize = 5;
 const MAX_FRAGMENT_LENGTH: &[u8] = &[0, 1];
+
+/// The reason why a plain listener closes the connection of a TLS client.
+pub const UNEXPECTED: &str = "the client speaks TLS, but this listener is plain; use the TLS port, or switch TLS off";
+
+/// True if the first bytes of a connection begin a TLS handshake. No plain protocol begins with these two bytes.
+pub fn opens_handshake(received: &[u8]) -> bool {
+    received.starts_with(&[HANDSHAKE, 3])
+}
 
 /// True while `received` is the proper start of a handshake record. Such a record has at most 64 KiB.
 pub fn is_unfinished(received: &[u8]) -> bool {

@@ -19,6 +19,7 @@
 //! - Requests can expand beyond the budget. Their owner's connections then parse only when they could read.
 //! - A panic ends only this connection. The driver counts the panic and tells the shards that the connection is gone.
 
+use crate::net::client_hello;
 use crate::net::driver::Driver;
 use crate::net::fetch_memory;
 use crate::net::input::{Allocation, Unfinished};
@@ -567,6 +568,9 @@ impl<S: Stream> Connection<S> {
                 && self.driver.arrival().endpoint.protocol.setting("grpc_bind").is_some()
             {
                 self.closing.get_or_insert((End::Visits, self.node.clock.mono_us()));
+            } else if self.tls.is_none() && client_hello::opens_handshake(&self.input) {
+                self.closing
+                    .get_or_insert((End::Fault(client_hello::UNEXPECTED.to_owned()), self.node.clock.mono_us()));
             } else if proxy_header::is_header(&self.input) {
                 self.closing
                     .get_or_insert((End::Fault(proxy_header::UNEXPECTED.to_owned()), self.node.clock.mono_us()));

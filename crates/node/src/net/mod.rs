@@ -7,7 +7,7 @@ pub mod accept;
 pub mod admission;
 pub mod busy_poll;
 mod certificate;
-mod client_hello;
+pub mod client_hello;
 pub mod connection;
 mod deadlines;
 pub mod dial;
