@@ -20,6 +20,7 @@ const STEP_COLUMNS: &[Shown] = &[
     (Column::Text("USER"), "by/user"),
     (Column::Text("CLIENT"), "by/client"),
     (Column::Text("GROUP"), "by/group"),
+    (Column::Text("QUEUE"), "by/queue"),
     (Column::Text("MESSAGE-ID"), "message_id"),
 ];
 const RUNNING_COLUMNS: &[Shown] = &[

@@ -30,6 +30,8 @@ const CLIENT_SLOTS: usize = 256;
 /// Further clients stay nameless.
 const CLIENTS_MAX: usize = 1_000_000;
 const PASSING_CLIENTS_MAX: usize = 4_096;
+/// The tracer remembers between one and two times this many [`Copied`] runs. It forgets the older half at once.
+const COPIED_RUNS_MAX: usize = 8_192;
 /// A longer message id is cut.
 const ID_BYTES_MAX: usize = 128;
 /// The start of each target's name among the settings of its namespace. The value is the end, in ms since 1970.
@@ -49,6 +51,10 @@ pub enum Event {
     Removed(SettleReason),
     /// A client published the record again. The step has no offsets if the shard does not know the record's offset.
     Duplicate,
+    /// A bound queue took a copy of a topic's record. The step's `group` is the name of that queue.
+    Routed,
+    /// That queue delivered the copy for the first time. The step's `group` is the name of the queue.
+    CopyDelivered,
 }
 
 /// The subject of a trace that an operator has started.
@@ -141,6 +147,14 @@ impl Step<'_> {
     }
 }
 
+/// Consecutive records of a topic whose copies are consecutive in a bound queue.
+#[derive(Clone, Debug)]
+pub(crate) struct Copied {
+    pub queue: Arc<str>,
+    pub partition: PartitionId,
+    pub offsets: Range<u64>,
+}
+
 type Clients = HashMap<ConnectionId, Principal, FixedState>;
 
 /// One user's part of the spans and runs since the last harvest.
@@ -174,6 +188,8 @@ pub(crate) struct Tracer {
     passing: [Clients; 2],
     /// Senders that are in `passing[0]`, each with the address of its user.
     client_slots: Vec<(ConnectionId, usize)>,
+    /// The undelivered copies, by their queue and their last offset there: the newer half, and the older half.
+    copied: [BTreeMap<(PartitionId, u64), Copied>; 2],
 }
 
 impl Tracer {
@@ -223,6 +239,30 @@ impl Tracer {
         self.kept.remove(&connection);
     }
 
+    /// Remembers the originals of the copies that end at the offset `last` of `queue`.
+    pub(crate) fn remember_copies(&mut self, queue: PartitionId, last: u64, copied: Copied) {
+        if self.copied[0].len() >= COPIED_RUNS_MAX {
+            self.copied[1] = std::mem::take(&mut self.copied[0]);
+        }
+        self.copied[0].insert((queue, last), copied);
+    }
+
+    #[inline]
+    pub(crate) fn has_copies(&self) -> bool {
+        !self.copied[0].is_empty() || !self.copied[1].is_empty()
+    }
+
+    /// Returns the original of a queue's record, and forgets its run up to that record.
+    pub(crate) fn take_original(&mut self, queue: PartitionId, offset: u64) -> Option<Copied> {
+        self.copied.iter_mut().find_map(|runs| {
+            let (&(_, last), run) = runs.range_mut((queue, offset)..=(queue, u64::MAX)).next()?;
+            let original = run.offsets.end.checked_sub(last - offset + 1).filter(|at| run.offsets.contains(at))?;
+            run.offsets.start = original + 1;
+            let run = if last == offset { runs.remove(&(queue, last))? } else { run.clone() };
+            Some(Copied { offsets: original..original + 1, ..run })
+        })
+    }
+
     /// True if spans about this object and this connection are wanted.
     #[inline]
     pub(crate) fn is_tracing(&self, object: Object<'_>, connection: ConnectionId) -> bool {
@@ -252,7 +292,7 @@ impl Tracer {
         match runs.last_mut() {
             Some(last) if last.offsets.end == offsets.start && object.index.is_some() => {
                 last.offsets.end = offsets.end;
-                if !matches!(step.event, Event::Published | Event::Delivered) {
+                if !matches!(step.event, Event::Published | Event::Delivered | Event::Routed | Event::CopyDelivered) {
                     last.at_us = self.last_us;
                 }
             }
@@ -276,9 +316,14 @@ impl Tracer {
             Event::Delivered => 1,
             Event::Acknowledged => 2,
             Event::Released | Event::Rejected | Event::Removed(_) | Event::Duplicate => 3,
+            // Each bound queue needs a slot of its own, or the queues would open a new span for every batch.
+            Event::Routed | Event::CopyDelivered => {
+                let name = step.group.into_iter().flat_map(|name| name.bytes());
+                name.fold(0, |sum, byte| (sum * 31 + u64::from(byte)) % SPAN_SLOTS as u64)
+            }
         };
-        let slot = object.partition.0.wrapping_add(step.connection.0.wrapping_mul(101)).wrapping_mul(4) + kind;
-        let slot = slot as usize % SPAN_SLOTS;
+        let slot = object.partition.0.wrapping_add(step.connection.0.wrapping_mul(101)).wrapping_mul(4);
+        let slot = slot.wrapping_add(kind) as usize % SPAN_SLOTS;
         let fits = |at: &usize| {
             self.spans.get(*at).is_some_and(|span| {
                 (span.partition, span.connection, span.event) == (object.partition, step.connection, step.event)

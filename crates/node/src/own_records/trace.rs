@@ -118,13 +118,15 @@ fn span_record(
 ) -> NewRecord {
     let who = span.principal.as_ref().map(|principal| principal.requester()).unwrap_or_default();
     let named = node.own_records.trace.clients.lock().ids.get(&span.connection).map(|id| id.to_string());
+    let names_queue = matches!(span.event, Event::Routed | Event::CopyDelivered);
     let actor = TraceActor {
         protocol: who.protocol.map(str::to_owned),
         user: who.user.map(str::to_owned),
         client: named.or_else(|| span.principal.as_ref()?.client_id().map(cut)),
         address: who.address.map(|address| address.to_string()),
         connection: (span.connection != BROKER && who.protocol != Some("http")).then_some(span.connection.0),
-        group: span.group.as_deref().map(|group| unscoped(group).0.to_owned()),
+        group: span.group.as_deref().filter(|_| !names_queue).map(|group| unscoped(group).0.to_owned()),
+        queue: span.group.as_deref().filter(|_| names_queue).map(str::to_owned),
     };
     let runs = runs
         .iter()
@@ -142,7 +144,8 @@ fn span_record(
 fn word(event: Event) -> &'static str {
     match event {
         Event::Published => "published",
-        Event::Delivered => "delivered",
+        Event::Routed => "routed",
+        Event::Delivered | Event::CopyDelivered => "delivered",
         Event::Acknowledged => "acknowledged",
         Event::Released => "released",
         Event::Rejected => "rejected",

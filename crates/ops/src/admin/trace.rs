@@ -52,7 +52,7 @@ pub struct StoredSpan {
     pub runs: Vec<(u64, u64, u64, Option<String>)>,
 }
 
-/// The client behind a step. All fields are null for a step of the broker itself.
+/// The client behind a step. All fields but `queue` are null for a step of the broker itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceActor {
     /// The client's protocol.
@@ -67,6 +67,9 @@ pub struct TraceActor {
     pub connection: Option<u64>,
     /// The group, if the request names a group and the caller may see that group.
     pub group: Option<String>,
+    /// The bound queue that took or delivered a copy of a topic's record, if the caller may see that queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
 }
 
 /// One step of one or more consecutive messages.
@@ -74,8 +77,8 @@ pub struct TraceActor {
 pub struct TraceStep {
     /// Milliseconds since 1970. The steps of a topic are exact to a second.
     pub at_ms: u64,
-    /// `published`, `delivered`, `acknowledged`, `released`, `rejected`, `expired`, `purged`, `exhausted`, `dropped`
-    /// or `duplicate`.
+    /// `published`, `delivered`, `acknowledged`, `released`, `rejected`, `expired`, `purged`, `exhausted`, `dropped`,
+    /// `duplicate` or `routed`.
     pub event: String,
     /// The topic or the queue.
     pub name: String,
@@ -357,6 +360,7 @@ impl Admin {
 
     /// Applies the rules of the lists of connections and groups.
     fn hide_foreign(&self, scope: &Scope, sees_all: bool, by: &mut TraceActor) {
+        by.queue.take_if(|name| !scope.ctx.allows(queue(scope, name), Action::Describe));
         by.group.take_if(|group| !scope.ctx.allows_group(group, Action::Describe));
         if !sees_all && by.user.as_deref() != Some(&*self.user) {
             (by.user, by.client, by.address, by.connection) = (None, None, None, None);

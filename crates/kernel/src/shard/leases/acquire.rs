@@ -175,6 +175,7 @@ impl LeaseOps<'_> {
             let is_named = is_queued && self.journal.tracer.has_targets();
             let id = if is_named { Record::of(&leased.record, 0).and_then(|record| message_id(&record)) } else { None };
             self.journal.trace(partition, step, offset..offset + 1, id);
+            self.journal.trace_copy_delivery(partition, offset, step.connection);
         }
         for leased in &acquired.batches {
             let bytes = leased.batches.iter().map(|batch| batch.len()).sum();

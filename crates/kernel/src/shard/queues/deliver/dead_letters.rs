@@ -536,7 +536,7 @@ impl QueueOps<'_> {
             let queues: Vec<_> = copy.queues.extract_if(.., |id| forwarding(id).is_some()).collect();
             if !queues.is_empty() {
                 match with_history(&copy.batch, topic, history) {
-                    Some(batch) => conversions.push(QueueCopy { queues, batch, ..copy }),
+                    Some(batch) => conversions.push(QueueCopy { queues, batch, positions: Vec::new(), ..copy }),
                     None => {
                         let dropped = Dropped { namespace, topic: topic.clone(), reason: DropReason::Unreadable };
                         conversions.count_drop(dropped, 1);

@@ -44,6 +44,7 @@ use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, NamespaceId, Now, Offset, PartitionId, ShardId, TopicId};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The header that overrides the record's key as its routing key.
@@ -64,6 +65,7 @@ struct OpenCopy {
     subject: Bytes,
     /// The size of the records with their metadata.
     bytes: usize,
+    positions: Vec<Range<u64>>,
 }
 
 /// The topic whose records are copied to bound queues.
@@ -132,9 +134,9 @@ impl QueueOps<'_> {
         if planted(Bug::FedLater) {
             let lsn = append(self.journal);
             self.journal.close_frame();
-            return self.log_feed(now, feed, 0, |_| lsn);
+            return self.log_feed(now, feed, None, 0, |_| lsn);
         }
-        self.log_feed(now, feed, entry_bytes(batch.bytes().len()), append)
+        self.log_feed(now, feed, Some((*partition, place.0)), entry_bytes(batch.bytes().len()), append)
     }
 
     /// Like `append_and_feed` for a topic with [`Ack::Written`]. Also tells if the reply may be early.
@@ -155,7 +157,7 @@ impl QueueOps<'_> {
             Feed::Copies(copies, conversions) if self.are_all_written(&[], copies, Some(conversions)) => Ack::Written,
             Feed::Copies(..) | Feed::ToHomeShard(..) => Ack::Synced,
         };
-        (self.log_feed(now, feed, entry_bytes(batch.bytes().len()), append), ack)
+        (self.log_feed(now, feed, Some((*partition, place.0)), entry_bytes(batch.bytes().len()), append), ack)
     }
 
     /// Like `append_and_feed`, and lets `mark` log up to `mark_bytes` in the batch's frame.
@@ -171,7 +173,7 @@ impl QueueOps<'_> {
         let is_pending_feed = self.is_pending_feed(publish);
         let feed = if is_pending_feed { None } else { self.feed_of(now, publish) };
         let bytes = entry_bytes(batch.bytes().len()) + entry_bytes(16) + mark_bytes;
-        self.log_feed(now, &feed.unwrap_or_else(Feed::nothing), bytes, |journal| {
+        self.log_feed(now, &feed.unwrap_or_else(Feed::nothing), Some((*partition, place.0)), bytes, |journal| {
             let lsn = journal.log_append(now, *partition, (*origin, 0), batch, place);
             if is_pending_feed {
                 journal
@@ -184,12 +186,13 @@ impl QueueOps<'_> {
 
     /// Routes records that a partition holds already, and lets `mark` log up to `mark_bytes` in the same frame.
     /// Returns false, and logs nothing, if a copy must wait for a validation result.
+    /// `first` is the offset of the first record, if the others follow without a gap.
     pub(super) fn feed_stored(
         &mut self,
         now: Now,
         partition: PartitionId,
-        origin: Origin,
-        batch: &Batch,
+        first: Option<Offset>,
+        (origin, batch): (Origin, &Batch),
         mark_bytes: usize,
         mark: impl FnOnce(&mut Journal),
     ) -> bool {
@@ -198,7 +201,7 @@ impl QueueOps<'_> {
             self.queues.awaiting_validation.insert(partition);
             return false;
         }
-        self.log_feed(now, &feed, mark_bytes, mark);
+        self.log_feed(now, &feed, first.map(|first| (partition, first)), mark_bytes, mark);
         true
     }
 
@@ -222,7 +225,7 @@ impl QueueOps<'_> {
         if feed.awaits_validation() {
             return false;
         }
-        self.log_feed(now, &feed, PAIR_BYTES, mark);
+        self.log_feed(now, &feed, None, PAIR_BYTES, mark);
         if self.has_refusing_queues()
             && let Some(topic) = self.journal.state().topics.catalog.named(namespace, name).map(|topic| topic.id)
         {
@@ -306,8 +309,15 @@ impl QueueOps<'_> {
     }
 
     /// Logs a feed, and then lets `cause` log up to `cause_bytes`, usually the append itself. Both share one frame if
-    /// they fit.
-    fn log_feed<R>(&mut self, now: Now, feed: &Feed, cause_bytes: usize, cause: impl FnOnce(&mut Journal) -> R) -> R {
+    /// they fit. `stored` is the place of the batch in its topic, for the trace.
+    fn log_feed<R>(
+        &mut self,
+        now: Now,
+        feed: &Feed,
+        stored: Option<(PartitionId, Offset)>,
+        cause_bytes: usize,
+        cause: impl FnOnce(&mut Journal) -> R,
+    ) -> R {
         // One drain can feed thousands of batches, so enforce the memory bound on unfinished fan-outs before each one.
         if self.queues.fanouts.has_copies() {
             self.shorten_copies(now, self.journal.config().tail_bytes_max);
@@ -322,7 +332,9 @@ impl QueueOps<'_> {
         let log = |ops: &mut Self| {
             match feed {
                 Feed::Copies(copies, conversions) => {
-                    copies.iter().for_each(|copy| ops.append_copy(now, copy));
+                    for copy in copies {
+                        ops.trace_copies(stored, &copy.queues, &copy.positions, |ops| ops.append_copy(now, copy));
+                    }
                     ops.log_conversions(ops.queues.clock.at(now), conversions);
                 }
                 Feed::ToHomeShard(home_shard, transfer) => drop(ops.journal.send_transfer(*home_shard, transfer)),
@@ -427,7 +439,7 @@ impl QueueOps<'_> {
         let mut copies = Vec::new();
         let numbering = provenance::inherited(batch.header(), source.origin);
         let mut open: Option<OpenCopy> = None;
-        for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
+        for (position, record) in (0..).zip(Records::of(&inner, batch.header()).map_while(Result::ok)) {
             let key = record.key.unwrap_or_default();
             let subject = subject_of(&record);
             let asked = if record.header_count > 0 { Attributes::of(&record) } else { Attributes::default() };
@@ -462,7 +474,17 @@ impl QueueOps<'_> {
                 copies.push(self.copy(now, source, before, numbering));
             }
             let subject = inner.slice_ref(subject);
-            let gathered = open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, bytes: 0 });
+            let gathered = open.get_or_insert_with(|| OpenCopy {
+                set,
+                records: Builder::default(),
+                subject,
+                bytes: 0,
+                positions: Vec::new(),
+            });
+            match gathered.positions.last_mut() {
+                Some(run) if run.end == position => run.end += 1,
+                _ => gathered.positions.push(position..position + 1),
+            }
             gathered.bytes += bytes;
             put(&mut gathered.records, &record);
             if !is_like_others && let Some(alone) = open.take() {
@@ -475,13 +497,13 @@ impl QueueOps<'_> {
 
     /// Finishes a copy. It always gets the broker's metadata header, so that a client cannot forge that header.
     fn copy(&self, now: Now, source: &Source, gathered: OpenCopy, numbering: Numbering) -> QueueCopy {
-        let OpenCopy { set, records, subject, .. } = gathered;
+        let OpenCopy { set, records, subject, positions, .. } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());
         queues.retain(|queue| Some(*queue) != source.log);
         let batch = records.finish(numbering);
         let route = Route::plain(source.name.clone(), vec![subject], batch, source.origin);
         let batch = self.with_record_meta(now, &queues, &route, true).into_owned();
-        QueueCopy { queues, batch, chosen: None, is_best_effort: false }
+        QueueCopy { queues, batch, chosen: None, is_best_effort: false, positions }
     }
 }
 

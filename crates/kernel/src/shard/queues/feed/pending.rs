@@ -27,6 +27,7 @@ use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
 use model::{Now, Offset, PartitionId};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 const TURN_BYTES_MAX: usize = 256 * 1024;
 /// Examining a partition or a batch counts as this many bytes.
@@ -195,6 +196,7 @@ impl QueueOps<'_> {
         };
         let mut slice = Builder::default();
         let mut previous = None;
+        let mut first = header.base_offset;
         for record in Records::of(&inner, header).map_while(Result::ok) {
             // Count the offsets instead of using the records' offset deltas. The deltas in a compressed batch were
             // never validated, and a wrong one could mark offsets outside this batch as fed.
@@ -209,7 +211,7 @@ impl QueueOps<'_> {
                 continue;
             }
             if slice.count() >= SLICE_RECORDS_MAX || slice.bytes() + record.fields.len() > TURN_BYTES_MAX {
-                if !self.feed_slice(now, id, header, std::mem::take(&mut slice), offset) {
+                if !self.feed_slice(now, id, header, std::mem::take(&mut slice), first..offset) {
                     return Fed::Undecided;
                 }
                 if !has_capacity(self.journal) || offset >= from.max(header.base_offset).plus(TURN_RECORDS_MAX) {
@@ -220,9 +222,12 @@ impl QueueOps<'_> {
                 self.journal.count_partition_drop(id, DropReason::TooLarge, 1);
                 continue;
             }
+            if slice.count() == 0 {
+                first = offset;
+            }
             slice.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
-        if self.feed_slice(now, id, header, slice, end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
+        if self.feed_slice(now, id, header, slice, first..end) { Fed::Bytes(inner.len()) } else { Fed::Undecided }
     }
 
     fn owes_record(&self, id: PartitionId, offset: Offset) -> bool {
@@ -232,9 +237,18 @@ impl QueueOps<'_> {
         transactions.pending_feed.get(at).is_some_and(|range| range.start <= offset)
     }
 
-    /// Logs the copies of the records before `before` together with the entry that marks them as fed. Returns false if
+    /// Logs the copies of the records within `span` together with the entry that marks them as fed. Returns false if
     /// the records must wait for a validation result.
-    fn feed_slice(&mut self, now: Now, id: PartitionId, source: &Header, records: Builder, before: Offset) -> bool {
+    fn feed_slice(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        source: &Header,
+        records: Builder,
+        span: Range<Offset>,
+    ) -> bool {
+        let before = span.end;
+        let first = Some(span.start).filter(|first| first.plus(records.count() as u64) == before);
         if records.count() == 0 {
             self.log_fed(id, before);
             return true;
@@ -243,12 +257,12 @@ impl QueueOps<'_> {
         let origin = Origin::of_stored(source);
         let batch = records.finish(provenance::kept(source));
         if planted(Bug::PendingFedTwice) {
-            self.feed_stored(now, id, origin, &batch, 0, |_| {});
+            self.feed_stored(now, id, first, (origin, &batch), 0, |_| {});
             self.journal.close_frame();
             self.log_fed(id, before);
             return true;
         }
-        self.feed_stored(now, id, origin, &batch, entry_bytes(16), |journal| {
+        self.feed_stored(now, id, first, (origin, &batch), entry_bytes(16), |journal| {
             journal.log(fed);
         })
     }

@@ -1,19 +1,56 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Traces the events of a queue's records (publish, delivery, settlement), with the records' message ids.
 //!
-//! Invariant: without an operator's trace, each call tests only one flag.
+//! Invariant: without an operator's trace, and without copies from a topic, each call tests only flags.
 
 use crate::api::find::message_id;
 use crate::api::queue::{Settle, SettleAction};
 use crate::journal::RecordBytes;
 use crate::ledger::queue::{Grant, Outcome, SettleReason};
 use crate::shard::queues::QueueOps;
-use crate::telemetry::trace::{BROKER, Event, Object, Step};
+use crate::telemetry::trace::{BROKER, Copied, Event, Object, Step};
 use model::batch::{self, Batch, Record, Records};
-use model::{ConnectionId, PartitionId};
+use model::{ConnectionId, Offset, PartitionId};
 use std::ops::Range;
 
+/// The trace of a topic's record names this many bound queues, so that a wide fan-out does not use up the spans.
+const TRACED_QUEUES_MAX: usize = 16;
+
 impl QueueOps<'_> {
+    /// Runs `append`, which gives `queues` the records at `positions` of the batch that a topic stores at `stored`.
+    /// Adds each queue that has taken these records to the topic's trace.
+    pub(in crate::shard::queues) fn trace_copies(
+        &mut self,
+        stored: Option<(PartitionId, Offset)>,
+        queues: &[PartitionId],
+        positions: &[Range<u64>],
+        append: impl FnOnce(&mut Self),
+    ) {
+        let Some((partition, base)) = stored.filter(|_| self.journal.tracer.is_on) else { return append(self) };
+        let mut ends = [0; TRACED_QUEUES_MAX];
+        for (end, id) in ends.iter_mut().zip(queues) {
+            *end = self.end_offset(*id);
+        }
+        append(self);
+        let count: u64 = positions.iter().map(|run| run.end - run.start).sum();
+        for (mut end, id) in ends.into_iter().zip(queues) {
+            let Some(live) = self.queue(*id).filter(|_| self.end_offset(*id) == end + count) else { continue };
+            let queue = live.queue.name.clone();
+            for run in positions {
+                let offsets = base.0 + run.start..base.0 + run.end;
+                let step = Step { event: Event::Routed, connection: BROKER, group: Some(&queue) };
+                self.journal.trace(partition, step, offsets.clone(), None);
+                end += run.end - run.start;
+                self.journal.tracer.remember_copies(*id, end - 1, Copied { queue: queue.clone(), partition, offsets });
+            }
+        }
+    }
+
+    fn end_offset(&self, id: PartitionId) -> u64 {
+        let logged = self.journal.state().partitions.get(id).map(|partition| partition.next.0);
+        logged.or_else(|| Some(self.queue(id)?.ledger.end())).unwrap_or(0)
+    }
+
     /// `first` is the offset of the batch's first record.
     #[inline]
     pub(in crate::shard::queues) fn trace_append(&mut self, id: PartitionId, first: u64, batch: &Batch) {
@@ -28,6 +65,7 @@ impl QueueOps<'_> {
 
     #[inline]
     pub(in crate::shard::queues) fn trace_delivery(&mut self, id: PartitionId, grant: &Grant, fields: &RecordBytes) {
+        self.journal.trace_copy_delivery(id, grant.handle.key, grant.connection);
         if self.is_traced(id, grant.connection) {
             let fields = match fields {
                 RecordBytes::Here(bytes) => Some(&bytes[..]),

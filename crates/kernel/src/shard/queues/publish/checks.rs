@@ -217,7 +217,7 @@ impl QueueOps<'_> {
         let mut converted = std::mem::take(&mut conversions.copies);
         for list in [copies, &mut converted] {
             for mut copy in std::mem::take(list) {
-                let QueueCopy { queues, batch, chosen, is_best_effort } = &mut copy;
+                let QueueCopy { queues, batch, chosen, is_best_effort, .. } = &mut copy;
                 queues.retain(|log| {
                     let next = topics.check_of(namespace, *log).and_then(|_| validated.next());
                     let (topic, rest) = match next {
@@ -233,7 +233,13 @@ impl QueueOps<'_> {
                     if let Some(batch) = rest {
                         let chosen = *chosen;
                         let is_best_effort = *is_best_effort;
-                        list.push(QueueCopy { queues: vec![*log], batch, chosen, is_best_effort });
+                        list.push(QueueCopy {
+                            queues: vec![*log],
+                            batch,
+                            chosen,
+                            is_best_effort,
+                            positions: Vec::new(),
+                        });
                     }
                     false
                 });
@@ -257,7 +263,13 @@ impl QueueOps<'_> {
         if !self.journal.state().topics.has_checks(namespace) {
             return true;
         }
-        let copy = QueueCopy { queues: queues.clone(), batch: batch.clone(), chosen: None, is_best_effort: false };
+        let copy = QueueCopy {
+            queues: queues.clone(),
+            batch: batch.clone(),
+            chosen: None,
+            is_best_effort: false,
+            positions: Vec::new(),
+        };
         let mut copies = vec![copy];
         let conversions = conversions.get_or_insert_default();
         self.without_invalid(now, namespace, &mut copies, conversions);

@@ -174,6 +174,7 @@ impl QueueOps<'_> {
                 queues,
                 batch: batch.into_owned(),
                 chosen: None,
+                positions: Vec::new(),
                 is_best_effort: route.is_best_effort(),
             });
         }
@@ -190,7 +191,7 @@ impl QueueOps<'_> {
         for Route { batch, origin, .. } in self.convert(now, binding, passing, all) {
             let fed = self.plain_copies(now, passing.namespace, &name, origin, &batch);
             let chosen = self.partition_by_key(log, &batch);
-            all.push(QueueCopy { queues: vec![log], batch, chosen, is_best_effort });
+            all.push(QueueCopy { queues: vec![log], batch, chosen, is_best_effort, positions: Vec::new() });
             for mut copy in fed {
                 copy.queues.retain(|id| !self.is_own_queue(binding, *id));
                 all.push(QueueCopy { is_best_effort, ..copy });

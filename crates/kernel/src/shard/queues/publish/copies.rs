@@ -29,6 +29,8 @@ pub(in crate::shard::queues) struct QueueCopy {
     pub batch: Batch,
     pub chosen: Option<ChosenPartition>,
     pub is_best_effort: bool,
+    /// The positions of the records in the topic's batch that they come from, for the trace. Empty if unknown.
+    pub positions: Vec<std::ops::Range<u64>>,
 }
 
 /// The limit on the converted bytes of one publish or fed batch: enough for two copies of the largest batch.
