@@ -272,10 +272,13 @@ fn read_properties(fields: &Fields) -> Result<Properties> {
         Some(Value::Number(number)) => short(number.to_string()).map(Some),
         Some(_) => Err(AdminError::invalid(format!("{name} is not a string"))),
     };
-    let number =
-        |name: &str| fields.get(name).and_then(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
+    let number = |name: &str| {
+        let given = fields.get(name).filter(|value| !value.is_null() && *value != "");
+        let read = given.map(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
+        read.map(|read| read.ok_or_else(|| AdminError::invalid(format!("{name} is not a whole number")))).transpose()
+    };
     let byte = |name: &str| {
-        number(name).map(u8::try_from).transpose().map_err(|_| AdminError::invalid(format!("{name} is too large")))
+        number(name)?.map(u8::try_from).transpose().map_err(|_| AdminError::invalid(format!("{name} is too large")))
     };
     Ok(Properties {
         content_type: text("content_type")?,
@@ -287,7 +290,7 @@ fn read_properties(fields: &Fields) -> Result<Properties> {
         reply_to: text("reply_to")?,
         expiration: text("expiration")?,
         message_id: text("message_id")?,
-        timestamp: number("timestamp"),
+        timestamp: number("timestamp")?,
         kind: text("type")?,
         user_id: text("user_id")?,
         app_id: text("app_id")?,
