@@ -25,6 +25,7 @@ mod source;
 mod store;
 
 pub use runner::Runner;
+pub(super) use source::{dialect_of, letter_of};
 pub(super) use store::purge;
 
 use super::{Admin, AdminError, ErrorKind, Result, Scope};
@@ -128,7 +129,7 @@ impl Admin {
         let first = query.after.map_or(Some(Cursor::default()), read_cursor);
         let mut next = Some(first.ok_or_else(|| AdminError::invalid("after is not the cursor of a page"))?);
         let choice = Choice { reason: query.reason.map(str::to_owned), ..Choice::default() };
-        let source = Source::open(&scope, kind, name).await?;
+        let source = Source::open_to_look(&scope, kind, name).await?;
         let mut letters = Vec::new();
         let deadline_us = self.host.now().mono_us + PAGE_US_MAX;
         while let Some(from) = next
@@ -170,7 +171,7 @@ async fn summary(scope: &Scope, kind: SourceKind, name: &str) -> Result<Option<L
     {
         return Ok(None);
     }
-    let source = Source::open(scope, kind, name).await?;
+    let source = Source::open_to_look(scope, kind, name).await?;
     let mut protocol = None;
     if let Store::Topic { topic, protocol: owner, dialect, .. } = &source.store {
         protocol = Some((*owner).to_owned());

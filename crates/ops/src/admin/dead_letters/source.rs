@@ -118,6 +118,18 @@ impl<'a> Source<'a> {
         Ok(Source { scope, name, id, waiting, store: Store::Topic { topic, protocol, dialect, marks } })
     }
 
+    /// Like [`Source::open`] for a caller that only looks. A job's empty move would ask for the right to consume.
+    pub async fn open_to_look(scope: &'a Scope, kind: SourceKind, name: &'a str) -> Result<Source<'a>> {
+        if kind == SourceKind::Topic {
+            return Source::open(scope, kind, name).await;
+        }
+        let end = browse(scope, name, 0, 0).await?.end;
+        let stats = queues::stats(scope, name).await?.ok_or_else(|| AdminError::not_found("queue", name))?;
+        let waiting = Vec::from_iter(std::iter::once(0..end));
+        let store = Store::Queue { ready_count: stats.depth.ready };
+        Ok(Source { scope, name, id: stats.queue.id.0.to_string(), waiting, store })
+    }
+
     /// Checks the right that a job needs beyond reading. A queue's reader may settle its messages anyway.
     pub fn check_job(&self, kind: JobKind) -> Result<()> {
         match (&self.store, kind) {
@@ -191,7 +203,7 @@ impl<'a> Source<'a> {
 }
 
 /// The dialect of logs reads every topic that no other dialect claims.
-pub(super) fn dialect_of<'a>(scope: &'a Scope, topic: &str) -> Option<(&'static str, &'a dyn LetterDialect)> {
+pub(in crate::admin) fn dialect_of<'a>(scope: &'a Scope, topic: &str) -> Option<(&'static str, &'a dyn LetterDialect)> {
     let dialects = scope.host.group_dialects().into_iter().rev();
     dialects.filter_map(|it| Some((it.protocol(), it.letters()?))).find(|(_, letters)| letters.claims(topic))
 }
@@ -215,7 +227,7 @@ pub(super) async fn browse(scope: &Scope, queue: &str, from: u64, records_max: u
     }
 }
 
-fn letter_of(delivery: &Delivery) -> DeadLetter {
+pub(in crate::admin) fn letter_of(delivery: &Delivery) -> DeadLetter {
     let death = delivery.deaths.as_ref().and_then(|deaths| deaths.rows.first());
     let reason = death.map_or(ALIVE, |death| match death.why {
         SettleReason::Expired => "expired",
