@@ -125,15 +125,16 @@ async function journeys(browser) {
   await page.request.post(`${given.origin}/v1/topics/journey/records`, {
     headers: { authorization: `Basic ${btoa('guest:guest')}` }, data: { key: 'order-17', value: '{"total":42}' },
   });
-  await see('a.hit', 'order-17');
+  await see('summary.hit', 'order-17');
   await page.getByRole('button', { name: 'Stop' }).click();
   await see('#more:visible', 'Continue');
   await page.locator('.tabs').getByRole('link', { name: 'Search' }).click();
   await page.getByLabel('Terms').fill('key:order-17');
   await page.keyboard.press('Enter');
   await see('#progress', 'Matches: 1.');
-  await page.locator('a.hit').press('Enter');
-  await see('pre', '"total": 42');
+  await page.locator('summary.hit').press('Enter');
+  await page.getByRole('link', { name: 'Open the message' }).press('Enter');
+  await see('.card:has(.ranges) .payload', '"total": 42');
 
   // The keyboard alone finds the topic, and deletes the topic only with the typed name.
   await page.goto(ROOT);

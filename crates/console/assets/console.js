@@ -69,7 +69,7 @@ function showForm(form) {
   dialog.setAttribute('aria-labelledby', 'action-title');
   dialog.replaceChildren(form);
   if (!dialog.open) dialog.showModal();
-  const empty = all('.field > [name]', form).find(field => !field.value);
+  const empty = all('.field [name]', form).find(field => !field.value);
   ($('[aria-invalid]', form) ?? empty ?? $('.buttons > *', form)).focus();
 }
 
@@ -117,6 +117,15 @@ on('click', '.copy', async button => {
   await navigator.clipboard.writeText($('code', button.parentNode).textContent);
   button.classList.add('copied');
   setTimeout(() => button.classList.remove('copied'), 1500);
+});
+
+// The server shows and reads times in the browser's zone.
+const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+document.cookie = `polylog-zone=${timeZone}; Path=/console; Max-Age=31536000; SameSite=Lax`;
+
+on('click', '.timed button', button => button.previousElementSibling.showPicker());
+on('input', '.timed [type=datetime-local]', picker => {
+  picker.previousElementSibling.value = picker.value.replace('T', ' ');
 });
 
 // A search or a tail goes on by itself: the link `#more` leads to the next step, and `data-after` gives its delay.
@@ -273,7 +282,9 @@ on('pointermove', '.plot', (hovered, event) => {
     const { end, step, lines } = JSON.parse(plot.dataset.points);
     const last = lines[0].values.length - 1, index = Math.round(share * last);
     const cross = make('div', 'cross'), tip = make('div', share > 0.5 ? 'tip left' : 'tip');
-    tip.append(make('div', 'muted', new Date(end - (last - index) * step).toLocaleString(language)));
+    // Swedish writes dates as ISO 8601 does, so the time fields take this text.
+    const time = new Date(end - (last - index) * step).toLocaleString('sv', { timeZoneName: 'longOffset' });
+    tip.append(make('div', 'muted', time.replace('GMT', 'UTC').replace('\u2212', '-')));
     for (const { title, colour, values } of lines) {
       const row = make('div', `key ${colour}`, title);
       row.append(make('b', '', values[index] == null ? '–' : number.format(values[index])));

@@ -40,9 +40,9 @@ use view::View;
 
 /// Shows a page, or runs the action of a submitted form. The caller has verified the login and the form's token.
 pub async fn serve(visit: Visit<'_>) -> Outcome {
-    let (view, entered) = View::open(visit).await;
+    let (mut view, entered) = View::open(visit).await;
     let answered = match entered {
-        Ok(()) => answer(&view).await,
+        Ok(()) => answer(&mut view).await,
         Err(error) => Err(error),
     };
     answered.unwrap_or_else(|error| {
@@ -55,10 +55,15 @@ pub async fn serve(visit: Visit<'_>) -> Outcome {
     })
 }
 
-async fn answer(view: &View<'_>) -> Result<Outcome> {
+async fn answer(view: &mut View<'_>) -> Result<Outcome> {
+    if let Some(values) = actions::values_of_copy(view).await? {
+        view.fill_form(values);
+    }
+    let view = &*view;
     match (view.page(), view.page().strip_prefix("do/")) {
         (_, Some(action)) => actions::run(view, action).await,
         ("download", _) => pages::message::download(view).await,
+        ("messages", _) if view.query.find("export").is_some() => pages::messages::export(view).await,
         ("sql/csv", _) => pages::workspace::download(view).await,
         ("definitions", _) => pages::access::download_definitions(view).await,
         _ => Ok(Outcome::Page { html: parts::frame::page(view, pages::show(view).await?), error: None }),

@@ -11,6 +11,7 @@ use ops::admin::users::User;
 use ops::admin::{AdminError, ErrorKind, Result};
 use ops::alerts::{Alert, AlertState};
 use ops::api::shapes::ListenerShape;
+use ops::text::moment::Zone;
 use ops::text::query::encoded;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -60,6 +61,8 @@ pub struct Visit<'a> {
     pub form: Option<Fields>,
     /// Milliseconds since 1970.
     pub now_ms: u64,
+    /// The browser's time zone, or else UTC.
+    pub zone: Zone,
     pub listeners: &'a [ListenerShape],
     pub cluster_id: &'a str,
 }
@@ -140,6 +143,12 @@ impl<'a> View<'a> {
         }
         view.namespace = wanted;
         (view, Ok(()))
+    }
+
+    /// Shows an action's form with these values. The step `show` runs nothing.
+    pub fn fill_form(&mut self, mut values: Fields) {
+        values.0.insert(0, ("step".to_owned(), "show".to_owned()));
+        self.visit.form = Some(values);
     }
 
     pub fn t(&self, words: Words) -> &'static str {

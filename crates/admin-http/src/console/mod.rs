@@ -40,6 +40,8 @@ use std::time::Duration;
 const LOGIN: &str = "/console/login";
 const ENTER: &str = "/console/enter";
 const LOOK_COOKIE: &str = "polylog-look";
+/// The console's script stores the browser's time zone here.
+const ZONE_COOKIE: &str = "polylog-zone";
 const LOOK_LIFETIME_S: u64 = 365 * 24 * 3600;
 /// Nobody pays for a form before the login, so such a form is small and must arrive soon.
 const OPEN_FORM_BYTES_MAX: usize = 8 * 1024;
@@ -156,6 +158,7 @@ impl HttpExchange<'_> {
             path,
             query,
             form,
+            zone: ops::text::moment::Zone::named(cookies(head, ZONE_COOKIE).next().unwrap_or_default()),
             now_ms: node.clock.now().wall_ms,
             listeners: pages.listeners.get().map_or(&[], Vec::as_slice),
             cluster_id: &pages.about.cluster_id,

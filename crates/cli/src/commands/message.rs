@@ -7,6 +7,7 @@ use crate::remote::api::{cell, parse};
 use crate::terminal::interrupt;
 use crate::terminal::output::{Column, Output, Progress, Table, details, plain};
 use clap::{ArgGroup, Args, Subcommand};
+use ops::admin::dead_letters::shapes::DeadLetter;
 use ops::admin::inspect::{Matches, MessageAnswer, StoredMessage, Tailed};
 use ops::admin::messages::{Encoding, Payload};
 use ops::admin::schemas::Decoded;
@@ -28,7 +29,7 @@ const JSON_BODY_BYTES_MAX: u32 = 64 * 1024;
 
 #[derive(Subcommand, Debug)]
 pub enum MessageCommand {
-    /// Search a topic or a queue, and print one line for each match
+    /// Search a topic or a queue, and print one line for each match, newest first
     Find(Find),
     /// Print one message with its headers and each group's status
     Show(Show),
@@ -51,6 +52,12 @@ pub struct Find {
     /// The latest time
     #[arg(long, value_name = "TIME", value_parser = read_moment)]
     until: Option<i64>,
+    /// Read a queue or one partition forwards from this offset
+    #[arg(long, value_name = "OFFSET")]
+    from_offset: Option<u64>,
+    /// Only the queue's messages in this state
+    #[arg(long, value_name = "STATE", value_parser = ["ready", "delivered", "held"])]
+    state: Option<String>,
     /// Stop after this many matches
     #[arg(long, short = 'n', value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -130,6 +137,8 @@ impl Find {
     fn run(&self) -> Result<(), CommandError> {
         let mut request = self.source.request(&self.place);
         request["terms"] = json!(self.terms);
+        request["from_offset"] = self.from_offset.into();
+        request["state"] = json!(self.state);
         (request["since_ms"], request["until_ms"]) = (self.since.into(), self.until.into());
         let mut output = Output::new(self.place.api.json);
         let mut progress = Progress::new(true);
@@ -262,12 +271,12 @@ fn print(output: &mut Output, place: &InNamespace, messages: &[StoredMessage]) -
 
 fn shown(payload: Option<&Payload>) -> String {
     let Some(payload) = payload else { return "-".to_owned() };
-    if let Some(Decoded { json: Some(json), truncated, .. }) = &payload.decoded {
-        return format!("{json}{}", if *truncated { "…" } else { "" });
+    if let Some(decoded) = payload.decoded.as_ref().filter(|decoded| decoded.value().is_some()) {
+        return format!("{}{}", payload.readable(), if decoded.truncated { "…" } else { "" });
     }
     let mark = if payload.encoding == Encoding::Base64 { "base64:" } else { "" };
-    let cut = if (payload.to_bytes().len() as u64) < payload.bytes { "…" } else { "" };
-    format!("{mark}{}{cut}", payload.data)
+    let cut = if payload.is_cut() { "…" } else { "" };
+    format!("{mark}{}{cut}", payload.readable())
 }
 
 fn time(ms: i64) -> String {
@@ -282,6 +291,7 @@ fn describe(answer: &MessageAnswer) -> [String; 6] {
         (Some(id), None) => format!("{}, id {id}", it.format),
         (Some(id), Some(why)) => format!("{}, id {id}; the body does not fit: {why}", it.format),
     };
+    let death = |letter: &DeadLetter| format!("{}, {}", time(letter.died_at_ms as i64), letter.reason);
     let position = details([
         ("protocol", message.protocol.clone()),
         ("partition", message.partition.map(|number| number.to_string()).unwrap_or_default()),
@@ -295,6 +305,7 @@ fn describe(answer: &MessageAnswer) -> [String; 6] {
             "held by",
             answer.lease_holder.as_ref().map(|it| format!("connection {}, {}", it.id, it.name)).unwrap_or_default(),
         ),
+        ("died", answer.dead_letter.as_ref().map(death).unwrap_or_default()),
         ("due", message.due_at_ms.map(|ms| time(ms as i64)).unwrap_or_default()),
     ]);
     let pairs = |title, pairs: Vec<[String; 2]>| {
@@ -309,14 +320,17 @@ fn describe(answer: &MessageAnswer) -> [String; 6] {
     let event = pairs("EVENT ATTRIBUTE", event.collect());
     let mut groups = Table::new(&["GROUP", "PROTOCOL", "STATUS"].map(Column::Text));
     for group in &answer.groups {
-        groups.row([group.group_id.clone(), group.protocol.clone(), cell(&json!(group.status))]);
+        let letter = group.letter.as_ref().map(|it| format!(", see {} {}:{}", it.topic, it.partition, it.offset));
+        let status = cell(&json!(group.status)) + &letter.unwrap_or_default();
+        groups.row([group.group_id.clone(), group.protocol.clone(), status]);
     }
     let groups = if answer.groups.is_empty() { String::new() } else { groups.to_text() };
-    let missing = if answer.groups_complete { "" } else { "some groups may be missing\n" };
+    let missing = if answer.groups_complete { "" } else { "some groups or their dead letters may be missing\n" };
     let bytes = message.value.as_ref().map(Payload::to_bytes).unwrap_or_default();
-    let text = match decoded.and_then(|it| it.json.as_ref()) {
-        Some(json) => body::show(json.as_bytes(), body::Form::Json),
-        None => body::show(&bytes, body::forms(&bytes).first().copied().unwrap_or(body::Form::Hex)),
+    let text = match decoded {
+        Some(Decoded { json: Some(json), .. }) => body::show(json.as_bytes(), body::Form::Json),
+        Some(Decoded { text: Some(text), .. }) => text.clone(),
+        _ => body::show(&bytes, body::forms(&bytes).first().copied().unwrap_or(body::Form::Hex)),
     };
     let mut text: String = text.lines().map(|line| plain(line) + "\n").collect();
     let is_cut = |value: &&Payload| (bytes.len() as u64) < value.bytes || decoded.is_some_and(|it| it.truncated);

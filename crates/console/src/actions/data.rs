@@ -11,21 +11,10 @@ const SETTINGS: Field = Field::new("settings", ("Settings", "配置"), Control::
 const ARGUMENTS: Field = Field::new("arguments", ("Arguments", "参数"), Control::Lines)
     .hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。"));
 const KEY: Field = Field::text("key", ("Routing key", "路由键"));
-const PAYLOAD: Field = Field::new("payload", ("Body", "消息体"), Control::Lines).example(r#"{"hello": "world"}"#);
-const POSITION: Field = Field::text("position", ("Position", "位置")).required().hint((
-    "earliest, latest, an offset, a time such as 2026-11-25T08:00:00Z, or an age such as 10m.",
-    "earliest、latest、位点、时间（如 2026-11-25T08:00:00Z）或时长（如 10m）。",
+const POSITION: Field = Field::new("position", ("Position", "位置"), Control::Time).required().hint((
+    "earliest, latest, an offset, a time such as 2026-11-25 08:00, or an age such as 10m.",
+    "earliest、latest、位点、时间（如 2026-11-25 08:00）或时长（如 10m）。",
 ));
-
-const PUBLISH: Action = Action {
-    title: ("Publish", "发送消息"),
-    effect: ("Sends one message. Consumers receive it like any other.", "发送一条消息，消费者会照常收到。"),
-    fields: &[PAYLOAD],
-    operation: "publish",
-    names: &[],
-    body: |it| Ok(json!({ "key": it.get("name"), "payload": payload(it) })),
-    ..ACTION
-};
 
 pub static ACTIONS: &[Action] = &[
     Action {
@@ -209,60 +198,6 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
     Action {
-        id: "publish-topic",
-        fields: &[
-            Field::text("key", ("Key", "键")),
-            Field::text("partition", ("Partition", "分区"))
-                .hint(("Without a number, the key decides.", "留空则由键决定。")),
-            PAYLOAD,
-        ],
-        operation: "append",
-        names: &["name"],
-        body: |it| Ok(json!({ "key": it.optional("key"), "partition": it.number("partition")?, "value": payload(it) })),
-        command: |it| piped(it, "produce {name} --partition={partition}").filter(|_| it.optional("key").is_none()),
-        then: "topic?name&tab=records",
-        ..PUBLISH
-    },
-    Action {
-        id: "publish-queue",
-        command: |it| piped(it, "produce --queue={name} --namespace={ns}"),
-        then: "queue?name",
-        ..PUBLISH
-    },
-    Action {
-        id: "copy-record",
-        title: ("Publish a copy", "重发副本"),
-        effect: (
-            "Appends the same record to its partition again. Every group reads the copy.",
-            "把同一条消息再次写入其分区，所有消费组都会读到该副本。",
-        ),
-        operation: "copy_record",
-        names: &["name", "offset"],
-        parameters: &["partition"],
-        then: "topic?name&tab=records&partition",
-        ..ACTION
-    },
-    Action {
-        id: "copy-message",
-        title: ("Publish a copy", "重发副本"),
-        effect: (
-            "Adds the same message to its queue again. The original stays.",
-            "把同一条消息再次发到其队列，原消息保留。",
-        ),
-        operation: "copy_message",
-        names: &["name", "offset"],
-        then: "queue?name&tab=messages",
-        ..ACTION
-    },
-    Action {
-        id: "publish-exchange",
-        fields: &[KEY, PAYLOAD],
-        body: |it| Ok(json!({ "exchange": it.get("name"), "key": it.get("key"), "payload": payload(it) })),
-        command: |it| piped(it, "produce --exchange={name} --routing-key={key} --namespace={ns}"),
-        then: "exchange?name",
-        ..PUBLISH
-    },
-    Action {
         id: "create-queue",
         title: ("Declare queue", "声明队列"),
         effect: ("A durable queue hands each message to one consumer.", "持久队列把每条消息交给一个消费者。"),
@@ -391,7 +326,7 @@ pub static ACTIONS: &[Action] = &[
         },
         has_preview: true,
         command: |it| {
-            let to = match read_position(it.get("position").trim(), it.view.now_ms as i64) {
+            let to = match read_position(&it.time("position"), it.view.now_ms as i64) {
                 Ok(PositionArg::Earliest) => "--to-earliest".to_owned(),
                 Ok(PositionArg::Latest) => "--to-latest".to_owned(),
                 Ok(PositionArg::Offset(offset)) => format!("--to-offset {offset}"),
@@ -595,17 +530,6 @@ fn topic_change(input: &Input) -> Result<Value, Fault> {
     let mut settings = input.pairs("settings", |value| value.into())?;
     settings.extend(input.optional("pool").map(|pool| (POOL.to_owned(), pool.into())));
     Ok(json!({ "partition_count": input.number("partitions")?, "settings": settings }))
-}
-
-/// A browser sends every line break as CR LF.
-fn payload(input: &Input) -> String {
-    input.get("payload").replace("\r\n", "\n")
-}
-
-/// The CLI makes one message of each line, so a body of several lines has no equal command.
-fn piped(input: &Input, template: &str) -> Option<String> {
-    let body = Some(payload(input)).filter(|body| !body.contains('\n'))?;
-    Some(format!("printf '%s\\n' {} | {}", quoted(&body), input.line(template)?))
 }
 
 fn binding_line(input: &Input, verb: &str, options: &str) -> Option<String> {

@@ -62,9 +62,14 @@ impl Input<'_> {
         self.get(name).lines().map(str::trim).filter(|line| !line.is_empty())
     }
 
+    /// The text of a [`Control::Time`], in which a local time has got the viewer's zone.
+    pub fn time(&self, name: &str) -> String {
+        self.view.zone.complete(self.get(name))
+    }
+
     /// A position in a partition, in the words of the CLI.
     pub fn position(&self, name: &'static str) -> Result<Value, Fault> {
-        let (anchor, value) = match read_position(self.get(name).trim(), self.view.now_ms as i64) {
+        let (anchor, value) = match read_position(&self.time(name), self.view.now_ms as i64) {
             Ok(PositionArg::Earliest) => ("start", 0),
             Ok(PositionArg::Latest) => ("end", 0),
             Ok(PositionArg::Offset(offset)) => ("offset", offset),
@@ -91,8 +96,10 @@ impl Input<'_> {
                 continue;
             };
             let field = self.action.fields.iter().find(|field| field.name == name);
+            let time = self.time(name);
             let values: Vec<&str> = match (name, field.map(|field| field.control)) {
                 ("ns", _) => namespace.into_iter().collect(),
+                (_, Some(Control::Time)) if !time.is_empty() => vec![&time],
                 (_, Some(Control::Lines)) => self.lines(name).collect(),
                 _ => self.optional(name).into_iter().collect(),
             };

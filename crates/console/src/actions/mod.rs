@@ -12,6 +12,7 @@ mod inbound;
 mod input;
 mod jobs;
 mod links;
+mod publish;
 mod row;
 mod schedules;
 mod schemas;
@@ -23,6 +24,7 @@ mod webhooks;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
 pub use input::{quoted, typed};
+pub use publish::values_of_copy;
 pub use row::WRITE_QUEUES;
 
 use crate::Outcome;
@@ -47,6 +49,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .iter()
         .chain(access::ACTIONS)
         .chain(jobs::ACTIONS)
+        .chain(publish::ACTIONS)
         .chain(links::ACTIONS)
         .chain(sql_jobs::ACTIONS)
         .chain(alerts::ACTIONS)
@@ -296,7 +299,9 @@ fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Ma
     let invalid = error.as_ref().map(|_| "true");
     let example = Some(field.example).filter(|text| !text.is_empty());
     html! { div.field {
-        label for=(id) { (view.t(field.label)) }
+        label for=(id) {
+            (view.t(field.label)) @if field.control == Control::Time { " " span.muted { (view.zone.name()) } }
+        }
         @match field.control {
             Control::Choice(choices) => select id=(id) name=(field.name) aria-invalid=[invalid]
                 aria-describedby=(note) {
@@ -304,6 +309,10 @@ fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Ma
             },
             Control::Lines => textarea id=(id) name=(field.name) rows="3" placeholder=[example] spellcheck="false"
                 required[field.is_required] aria-invalid=[invalid] aria-describedby=(note) { "\n" (value) },
+            Control::Time => (parts::with_time_picker(view, html! {
+                input id=(id) name=(field.name) value=(value) placeholder=[example] autocomplete="off"
+                    required[field.is_required] aria-invalid=[invalid] aria-describedby=(note);
+            })),
             Control::Password => input id=(id) name=(field.name) type="password" autocomplete="new-password"
                 required[field.is_required] aria-invalid=[invalid] aria-describedby=(note);,
             Control::Text => input id=(id) name=(field.name) value=(value) placeholder=[example] autocomplete="off"

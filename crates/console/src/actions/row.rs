@@ -93,6 +93,8 @@ pub struct Field {
 pub enum Control {
     Text,
     Password,
+    /// Text that may be a time in the viewer's zone, with a picker.
+    Time,
     Lines,
     Choice(&'static [&'static str]),
 }

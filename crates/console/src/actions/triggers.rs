@@ -117,9 +117,9 @@ pub static ACTIONS: &[Action] = &[
             "各目标将再次收到此时间以来匹配的事件。",
         ),
         risk: Risk::Disrupts,
-        fields: &[Field::text("from", ("From", "起始时间")).required().example("10m").hint((
-            "An age such as 10m, a time such as 2026-11-25T08:00:00Z, or earliest.",
-            "时长（如 10m）、时间（如 2026-11-25T08:00:00Z）或 earliest。",
+        fields: &[Field::new("from", ("From", "起始时间"), Control::Time).required().example("10m").hint((
+            "An age such as 10m, a time such as 2026-11-25 08:00, or earliest.",
+            "时长（如 10m）、时间（如 2026-11-25 08:00）或 earliest。",
         ))],
         operation: "replay_trigger",
         body: replay,
@@ -166,7 +166,7 @@ fn definition(input: &Input) -> std::result::Result<Value, Fault> {
 }
 
 fn replay(input: &Input) -> std::result::Result<Value, Fault> {
-    let from_ms = match input.get("from").trim() {
+    let from_ms = match input.time("from").as_str() {
         "earliest" => Ok(0),
         text => read_time(text, input.view.now_ms as i64),
     };

@@ -227,7 +227,7 @@ fn by_count(source: &LetterSource) -> impl Iterator<Item = (&str, u64)> {
     reasons.into_iter()
 }
 
-fn reason_word(view: &View, reason: &str) -> Markup {
+pub fn reason_word(view: &View, reason: &str) -> Markup {
     let words = match reason {
         "rejected" => ("Rejected", "被拒绝"),
         "expired" => ("Expired", "已过期"),

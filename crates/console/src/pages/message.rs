@@ -3,54 +3,80 @@
 //!
 //! The address has `topic`, `partition` and `offset`, or else `queue` and `offset`.
 
-use crate::actions::primary;
+use crate::actions::{button, primary};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
-use crate::parts::{self, Tone, icon, text};
+use crate::parts::{self, Tone, icon, payload, text};
 use crate::view::{Ask, Outcome, View};
-use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
-use ops::admin::inspect::{GroupStatus, MessageAnswer, Status};
+use ops::admin::Result;
+use ops::admin::dead_letters::shapes::DeadLetter;
+use ops::admin::inspect::{GroupStatus, LetterPlace, MessageAnswer, Status};
 use ops::admin::messages::{MessageState, Payload};
-use ops::admin::{Fields, Result};
+use ops::admin::schemas::Decoded;
 use ops::text::body::{self, Form};
-use ops::text::moment::write_rfc3339;
+
+/// The page shows this much of a header, and links to the page with `long`, which shows this much of every part.
+const HEADER_BYTES_MAX: usize = 12 * 1024;
+const LONG_BYTES_MAX: usize = 1024 * 1024;
+/// These attributes tell an event from others.
+const FIRST_ATTRIBUTES: [&str; 5] = ["type", "source", "subject", "id", "time"];
 
 pub async fn show(view: &View<'_>) -> Result<Screen> {
-    let answer: MessageAnswer = ask(view).get().await?;
+    let is_long = view.query.find("long").is_some();
+    let request = if is_long { ask(view).with("value_bytes_max", LONG_BYTES_MAX) } else { ask(view) };
+    let answer: MessageAnswer = request.get().await?;
     let timeline = super::trace::timeline(view).await;
     let message = &answer.message;
     let (kind, name) = source(view);
     let offset = message.offset.to_string();
     let partition = message.partition.map(|number| number.to_string());
-    let properties = message.properties.iter().map(|(name, value)| (name.as_str(), text::plain(value)));
-    let headers = message.headers.iter();
-    let headers = headers.map(|it| (it.name.as_str(), it.value.as_ref().map_or("null", |it| &it.data).to_owned()));
-    let headers = fields(view, ("Headers", "消息头"), headers.collect());
-    let has_properties = !message.properties.is_empty();
+    let header_bytes_max = if is_long { usize::MAX } else { HEADER_BYTES_MAX };
+    let mut values = message.headers.iter().flat_map(|header| &header.value);
+    let has_more = !is_long && (message.is_cut() || values.any(|value| value.data.len() > header_bytes_max));
+    let card = |title, body| parts::card(view.t(title), html! {}, body);
     let content = html! {
-        @if let Some(attributes) = &message.event { (event(view, attributes)) }
-        (payload(view, message.value.as_ref()))
+        @if let Some(letter) = &answer.dead_letter { (death(view, letter)) }
+        @if let Some(attributes) = &message.event {
+            (card(("CloudEvent attributes", "CloudEvent 属性"), payload::properties(view, attributes, &FIRST_ATTRIBUTES)))
+        }
+        (body_card(view, message.value.as_ref()))
+        @if !message.headers.is_empty() {
+            (card(("Headers", "消息头"), payload::headers(view, message, header_bytes_max)))
+        }
         @if partition.is_some() { (groups(view, &answer)) }
         (timeline)
         div.columns {
             (position(view, &answer))
-            @if has_properties { (fields(view, ("Properties", "属性"), properties.collect())) } @else { (headers) }
+            @if !message.properties.is_empty() {
+                (card(("Properties", "属性"), payload::properties(view, &message.properties, &[])))
+            }
         }
-        @if has_properties { (headers) }
     };
+    let mut place = vec![("offset", offset.as_str())];
+    if let Some(partition) = &partition {
+        place.push(("partition", partition));
+    }
+    let (stored_in, copy, edit) = match partition {
+        Some(_) => ("topic", "copy-record", "edit-record"),
+        None => ("queue", "copy-message", "edit-message"),
+    };
+    let this = [&[("name", name), ("kind", stored_in)], &place[..]].concat();
+    // A corrected letter belongs in the queue where it died. The letter of a topic may name any destination.
+    let died_in = answer.dead_letter.as_ref().and_then(|it| it.destination.as_deref()).filter(|_| partition.is_none());
+    let edited = [&[("name", died_in.unwrap_or(name)), (kind, name)], &place[..]].concat();
     let buttons = html! {
+        @if has_more { a.button href=(view.here(&[("long", "yes")])) { (view.t(("Show more", "显示更多"))) } }
         @if message.value.is_some() {
             form action="/console/download" {
                 (parts::hidden(&view.fields_without(&["form"])))
                 button.button { (icon(lu::LuDownload)) (view.t(("Download", "下载"))) }
             }
         }
-        @match &partition {
-            Some(index) => (primary(view, "copy-record", &[("name", name), ("partition", index), ("offset", &offset)])),
-            None => (primary(view, "copy-message", &[("name", name), ("offset", &offset)])),
-        }
+        (button(view, edit, &edited))
+        @if answer.dead_letter.is_some() { (button(view, "discard", &this)) (primary(view, "redrive", &this)) }
+        @else { (button(view, copy, &this)) }
     };
     let state = html! {
         (parts::protocol(&message.protocol))
@@ -83,13 +109,14 @@ fn source<'a>(view: &'a View) -> (&'static str, &'a str) {
     view.query.find("queue").map_or(("topic", view.query.get("topic")), |queue| ("queue", queue))
 }
 
-fn ask<'a>(view: &'a View<'a>) -> Ask<'a> {
+/// Asks for the message that the address names.
+pub fn ask<'a>(view: &'a View<'a>) -> Ask<'a> {
     let (kind, name) = source(view);
     let ask = if kind == "queue" { view.ask("message") } else { view.ask("record").passing("partition", "partition") };
     ask.name(name).name(view.query.get("offset"))
 }
 
-fn payload(view: &View, payload: Option<&Payload>) -> Markup {
+fn body_card(view: &View, payload: Option<&Payload>) -> Markup {
     let title = view.t(("Body", "消息体"));
     let Some(payload) = payload.filter(|payload| payload.bytes > 0) else {
         let words = if payload.is_some() {
@@ -109,35 +136,20 @@ fn payload(view: &View, payload: Option<&Payload>) -> Markup {
     let forms = body::forms(&bytes);
     let wanted = forms.iter().find(|form| label(**form).0 == view.query.get("form"));
     let chosen = wanted.or(forms.first()).copied().unwrap_or(Form::Hex);
-    let json = payload.decoded.as_ref().and_then(|decoded| Some((decoded.json.as_ref()?, decoded.truncated)));
-    let decoded = json.filter(|_| wanted.is_none());
+    let has_decoded = payload.decoded.as_ref().and_then(Decoded::value).is_some();
+    let is_decoded = has_decoded && wanted.is_none();
     let choices = html! { div.ranges {
-        @if json.is_some() {
-            a href=(view.here(&[("form", "")])) aria-current=[decoded.map(|_| "true")] { (view.t(("Decoded", "已解码"))) }
+        @if has_decoded {
+            a href=(view.here(&[("form", "")])) aria-current=[is_decoded.then_some("true")] {
+                (view.t(("Decoded", "已解码")))
+            }
         }
         @for form in &forms {
             a href=(view.here(&[("form", label(*form).0)]))
-                aria-current=[(*form == chosen && decoded.is_none()).then_some("true")] { (label(*form).1) }
+                aria-current=[(*form == chosen && !is_decoded).then_some("true")] { (label(*form).1) }
         }
     } };
-    let lines = decoded.map_or_else(|| body::show(&bytes, chosen), |(json, _)| body::show(json.as_bytes(), Form::Json));
-    let size = ops::text::bytes(payload.bytes);
-    let part = ops::text::bytes(bytes.len() as u64);
-    let shown = html! { div.inside {
-        pre.payload tabindex="0" {
-            @for line in lines.split_terminator('\n') { (text::visible(line, usize::MAX)) "\n" }
-        }
-        p.muted.small {
-            @if decoded.is_some_and(|(_, is_cut)| is_cut) {
-                (say!(view, "The start of {size}", "共 {size}，仅显示开头"))
-            } @else if decoded.is_none() && (bytes.len() as u64) < payload.bytes {
-                (say!(view, "The first {part} of {size}. The download is complete.",
-                    "共 {size}，仅显示前 {part}，下载可得完整内容。"))
-            } @else { (size) }
-            @if let Some(decoded) = &payload.decoded { " · " (text::schema(view, decoded)) }
-        }
-    } };
-    parts::card(title, choices, shown)
+    parts::card(title, choices, html! { div.inside { (payload::body(view, payload, wanted.copied())) } })
 }
 
 fn position(view: &View, answer: &MessageAnswer) -> Markup {
@@ -151,7 +163,7 @@ fn position(view: &View, answer: &MessageAnswer) -> Markup {
     }
     details.extend([
         (("Offset", "位点"), text::offset(message.offset)),
-        (("Time", "时间"), text::maybe(write_rfc3339(message.timestamp_ms), |time| text::code(&time))),
+        (("Time", "时间"), text::time(view, message.timestamp_ms)),
         (("Key", "键"), text::maybe(message.key.as_ref(), text::preview)),
         (("Message id", "消息 ID"), text::maybe(message.id.as_deref(), long)),
     ]);
@@ -171,26 +183,24 @@ fn position(view: &View, answer: &MessageAnswer) -> Markup {
     parts::details(view, ("Position", "位置"), details)
 }
 
-/// The attributes that tell an event from others come first.
-fn event(view: &View, attributes: &Fields) -> Markup {
-    const FIRST: [&str; 5] = ["type", "source", "subject", "id", "time"];
-    let mut shown: Vec<_> = attributes.iter().map(|(name, value)| (name.as_str(), text::plain(value))).collect();
-    shown.sort_by_key(|(name, _)| FIRST.iter().position(|first| first == name).unwrap_or(FIRST.len()));
-    fields(view, ("CloudEvent attributes", "CloudEvent 属性"), shown)
+fn death(view: &View, letter: &DeadLetter) -> Markup {
+    let details = vec![
+        (("Reason", "原因"), super::dead_letters::reason_word(view, &letter.reason)),
+        (("Died", "失败时间"), text::time(view, letter.died_at_ms as i64)),
+        (("Goes back to", "重投目标"), text::maybe(letter.destination.as_deref(), text::name)),
+        (("Redrives", "重投次数"), text::count(letter.redrives)),
+    ];
+    parts::details(view, ("Dead letter", "死信"), details)
 }
 
-fn fields(view: &View, title: Words, fields: Vec<(&str, String)>) -> Markup {
-    let list = html! {
-        @if fields.is_empty() { p.nothing { (view.t(("None.", "无。"))) } } @else {
-            dl.fields { @for (name, value) in &fields {
-                div {
-                    dt { (text::name(name)) }
-                    dd { @if value.is_empty() { (text::none()) } bdi { (text::long(value)) } }
-                }
-            } }
-        }
-    };
-    parts::card(view.t(title), html! {}, list)
+fn given_up(view: &View, letter: &LetterPlace) -> Markup {
+    let partition = letter.partition.to_string();
+    let offset = letter.offset.to_string();
+    let address = view.link("message", &[("topic", &letter.topic), ("partition", &partition), ("offset", &offset)]);
+    html! {
+        (parts::state(Tone::Bad, view.t(("Given up", "消费失败")))) " "
+        a href=(address) { (view.t(("Open the dead letter", "查看死信"))) }
+    }
 }
 
 fn groups(view: &View, answer: &MessageAnswer) -> Markup {
@@ -202,7 +212,8 @@ fn groups(view: &View, answer: &MessageAnswer) -> Markup {
             Status::Waiting => parts::state(Tone::Idle, view.t(("Waiting", "待消费"))),
             Status::Leased => parts::state(Tone::Good, view.t(("Leased", "处理中"))),
             Status::Retrying => parts::state(Tone::Warn, view.t(("Retrying", "重试中"))),
-            Status::Passed => parts::state(Tone::Good, view.t(("Passed", "已消费或跳过"))),
+            Status::GivenUp => text::maybe(it.letter.as_ref(), |letter| given_up(view, letter)),
+            Status::Passed => parts::state(Tone::Idle, view.t(("Passed", "已消费或跳过"))),
         })
         .text(("Until", "截止"), |it| text::maybe(it.until_ms, |until_ms| text::moment(view, until_ms)))
         .number(("Deliveries", "投递次数"), |it| text::maybe(it.deliveries, text::count))
@@ -211,7 +222,8 @@ fn groups(view: &View, answer: &MessageAnswer) -> Markup {
     html! {
         @if !answer.groups_complete {
             p.notice.warn {
-                (icon(lu::LuTriangleAlert)) (view.t(("Some groups may be missing.", "部分消费组可能未列出。")))
+                (icon(lu::LuTriangleAlert))
+                (view.t(("Some groups or their dead letters may be missing.", "部分消费组或其死信可能未列出。")))
             }
         }
         (table)

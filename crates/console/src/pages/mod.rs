@@ -10,14 +10,13 @@ mod backup;
 mod clients;
 mod dead_letters;
 mod encryption;
-mod finder;
 mod groups;
 mod inbound;
 mod links;
 mod log_stores;
 pub mod login;
 pub mod message;
-mod messages;
+pub mod messages;
 mod nodes;
 mod overview;
 mod peers;
@@ -57,7 +56,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
             Err(error) if error.kind == ErrorKind::NotFound => topics::one(view).await,
             shown => shown,
         },
-        "messages" => Ok(finder::show(view).await),
+        "messages" => Ok(messages::show(view).await),
         "message" => message::show(view).await,
         "sql" => Ok(workspace::show(view).await),
         "schemas" => schemas::list(view).await,

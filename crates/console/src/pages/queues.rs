@@ -71,12 +71,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let is_stream = queue.r#type == "stream";
     let content = match tab {
         "consumers" => consumers(view, &view.ask("consumers").with("queue", name).rows().await?),
-        "messages" if is_stream => {
-            let address = view.link("topic", &[("name", name), ("tab", "records")]);
-            let offer = html! { a.button href=(address) { (view.t(("Read the records", "查看消息"))) } };
-            html! { div.card { (parts::empty(lu::LuLayers, view.t(("A stream is a topic", "流就是主题")), offer)) } }
-        }
-        "messages" => parts::or_failure(view, messages::peek(view, name).await),
+        "messages" => messages::tab(view, if is_stream { "topic" } else { "queue" }).await,
         "settings" => settings(view, &queue),
         _ => html! {
             div.columns {
@@ -96,7 +91,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         (button(view, "delete-queue", &this))
         @if !is_stream { (button(view, "purge-queue", &this)) (super::trace::link(view, "queue", name)) }
         @if !is_stream { (button(view, "move-messages", &this)) }
-        (super::finder::button(view, "queue", name))
+        (messages::tail_button(view, "queue", name))
         (button(view, "bind", &[("destination", name)])) (primary(view, "publish-queue", &this))
     };
     let dead = dead_letters::pointer(view, name).await;

@@ -75,7 +75,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     );
     let content = match tab {
         "partitions" => partitions(view, &topic),
-        "records" => parts::or_failure(view, messages::records(view, &topic).await),
+        "records" => messages::tab(view, "topic").await,
         "schema" => parts::or_failure(view, super::schemas::of_topic(view, name).await),
         "table" => parts::or_failure(view, super::sql_jobs::of_topic(view, name).await),
         "names" => names(view, &topic),
@@ -92,7 +92,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let buttons = html! {
         (button(view, "delete-topic", &this)) (button(view, "configure-topic", &this))
         (super::workspace::button(view, name))
-        (super::finder::button(view, "topic", name)) (primary(view, "publish-topic", &this))
+        (messages::tail_button(view, "topic", name)) (primary(view, "publish-topic", &this))
     };
     let body = html! { (tiles) (tabs) (content) };
     Ok(Screen::new("topics", name, body).state(state).buttons(buttons).live(tab != "records"))

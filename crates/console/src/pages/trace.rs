@@ -10,7 +10,6 @@ use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::trace::{RunningTrace, Trace, TraceActor, TraceStep};
-use ops::text::moment::write_rfc3339;
 
 /// The card with one message's steps. The query has `topic`, `partition` and `offset`, or else `queue` and `offset`.
 pub async fn timeline(view: &View<'_>) -> Markup {
@@ -21,7 +20,7 @@ pub async fn timeline(view: &View<'_>) -> Markup {
         let body = html! {
             @if trace.steps.is_empty() { p.nothing { (view.t(why_empty(view, &trace))) } } @else {
                 ol.timeline { @for step in &trace.steps { li {
-                    (event(view, step)) (clock(step.at_ms)) span { (actor(view, &step.by)) }
+                    (event(view, step)) (clock(view, step.at_ms)) span { (actor(view, &step.by)) }
                 } } }
             }
             (notes(view, &trace))
@@ -47,7 +46,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let mut trace = fetch(view).await?;
     trace.steps.reverse();
     let table = Table::new(view, &trace.steps)
-        .text(("Time", "时间"), |it| clock(it.at_ms))
+        .text(("Time", "时间"), |it| clock(view, it.at_ms))
         .text(("Event", "事件"), |it| event(view, it))
         .text(("Object", "对象"), |it| parts::object(view, it.partition.map_or("queue", |_| "topic"), &it.name))
         .text(("Offset", "位点"), |it| offsets(view, it))
@@ -131,7 +130,7 @@ fn notes(view: &View, trace: &Trace) -> Markup {
     html! {
         @for gap in &trace.gaps { p.trace-note {
             (parts::state(Tone::Warn, view.t(("Gap", "轨迹缺失"))))
-            span { (clock(gap.from_ms)) " – " (clock(gap.until_ms)) }
+            span { (clock(view, gap.from_ms)) " – " (clock(view, gap.until_ms)) }
             @let node = gap.node;
             (say!(view, "Node {node} was busy and dropped steps.", "节点 {node} 繁忙，丢弃了部分轨迹。"))
         } }
@@ -143,6 +142,7 @@ fn event(view: &View, step: &TraceStep) -> Markup {
     let (tone, word) = match step.event.as_str() {
         "published" => (Tone::Good, ("Published", "已发布")),
         "delivered" => (Tone::Idle, ("Delivered", "已投递")),
+        "routed" => (Tone::Idle, ("Routed", "已路由")),
         "acknowledged" => (Tone::Good, ("Acknowledged", "已确认")),
         "released" => (Tone::Warn, ("Returned", "已退回")),
         "rejected" => (Tone::Bad, ("Rejected", "已拒绝")),
@@ -156,9 +156,8 @@ fn event(view: &View, step: &TraceStep) -> Markup {
 }
 
 /// The steps of a message lie close together, so a distance from now would hide their order.
-fn clock(at_ms: u64) -> Markup {
-    let exact = write_rfc3339(at_ms as i64).unwrap_or_default();
-    html! { time datetime=(exact) { code { (exact.replace('T', " ")) } } }
+fn clock(view: &View, at_ms: u64) -> Markup {
+    html! { code { (text::time(view, at_ms as i64)) } }
 }
 
 fn offsets(view: &View, step: &TraceStep) -> Markup {
@@ -189,5 +188,8 @@ fn actor(view: &View, by: &TraceActor) -> Markup {
         @for (label, value) in known { @if let Some(value) = value {
             span { span.muted { (view.t(label)) } " " (text::name(value)) }
         } }
+        @if let Some(queue) = &by.queue {
+            span { span.muted { (view.t(("queue", "队列"))) } " " (parts::object(view, "queue", queue)) }
+        }
     } }
 }

@@ -9,6 +9,7 @@ pub mod deliveries;
 pub mod difference;
 pub mod frame;
 pub mod outcomes;
+pub mod payload;
 pub mod query_form;
 pub mod table;
 pub mod text;
@@ -86,6 +87,17 @@ pub fn object(view: &View, page: &str, name: &str) -> Markup {
 
 pub fn hidden(fields: &[(&str, &str)]) -> Markup {
     html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
+}
+
+/// Gives a text field a picker for a date and a time. The script copies the picked time into the field.
+pub fn with_time_picker(view: &View, input: Markup) -> Markup {
+    let zone = view.zone.name();
+    let label = say!(view, "Pick a time in {zone}", "选择时间（{zone}）");
+    html! { div.timed {
+        (input)
+        input type="datetime-local" step="1" tabindex="-1" aria-hidden="true";
+        button.tool type="button" aria-label=(label) title=(label) { (icon(lu::LuCalendarClock)) }
+    } }
 }
 
 pub fn card(title: &str, aside: Markup, body: Markup) -> Markup {

@@ -5,15 +5,12 @@ use crate::view::View;
 use maud::{Markup, html};
 use ops::admin::messages::{Encoding, Payload};
 use ops::admin::schemas::Decoded;
-use ops::text::body::{Form, show};
 use ops::text::moment::write_rfc3339;
 pub use ops::text::shell::is_hidden;
 use serde_json::Value;
 
 const NAME_CHARS_MAX: usize = 48;
 const TOOLTIP_CHARS_MAX: usize = 512;
-/// A page shows at most this much of one payload.
-pub const BODY_CHARS_MAX: usize = 16 * 1024;
 
 /// Spells out hidden characters, and cuts the middle out of a text of more than `chars_max` characters.
 pub fn visible(text: &str, chars_max: usize) -> String {
@@ -113,15 +110,22 @@ pub fn moment(view: &View, at_ms: u64) -> Markup {
         true => say!(view, "in {span}", "{span}后"),
         false => say!(view, "{span} ago", "{span}前"),
     };
-    html! { time datetime=[&exact] title=[&exact] { (text) } }
+    html! { time datetime=[&exact] title=[view.zone.write(at_ms as i64)] { (text) } }
+}
+
+/// A moment in the viewer's time zone. Every time field takes this text.
+pub fn time(view: &View, at_ms: i64) -> Markup {
+    maybe(view.zone.write(at_ms), |text| {
+        html! { time datetime=[write_rfc3339(at_ms)] title=(view.zone.name()) { (text) } }
+    })
 }
 
 /// The start of a payload, on one line.
 pub fn preview(payload: &Payload) -> Markup {
-    let json = payload.decoded.as_ref().and_then(|decoded| decoded.json.as_ref());
-    let start: String = json.unwrap_or(&payload.data).chars().take(160).collect();
+    let decoded = payload.decoded.as_ref().and_then(Decoded::value);
+    let start: String = payload.readable().chars().take(160).collect();
     html! {
-        @if payload.encoding == Encoding::Base64 && json.is_none() { span.badge { "base64" } " " }
+        @if payload.encoding == Encoding::Base64 && decoded.is_none() { span.badge { "base64" } " " }
         code { (long(&start)) }
     }
 }
@@ -134,30 +138,6 @@ pub fn schema(view: &View, decoded: &Decoded) -> Markup {
     html! {
         a href=(view.link("schema", &[("name", &id)])) { (say!(view, "schema {id}", "Schema {id}")) }
         @if let Some(why) = &decoded.error { " " (view.t(("does not fit: ", "不匹配："))) span lang="en" { (long(why)) } }
-    }
-}
-
-/// A payload with its line breaks.
-pub fn body(view: &View, payload: &Payload) -> Markup {
-    if let Some(decoded @ Decoded { json: Some(json), .. }) = &payload.decoded {
-        let start = &json[..json.floor_char_boundary(BODY_CHARS_MAX)];
-        let is_cut = decoded.truncated || start.len() < json.len();
-        return html! {
-            pre { @for line in show(start.as_bytes(), Form::Json).lines() { (visible(line, usize::MAX)) "\n" } }
-            p.muted.small { @if is_cut { "… " } (ops::text::bytes(payload.bytes)) " · " (schema(view, decoded)) }
-        };
-    }
-    let shown: String = payload.data.chars().take(BODY_CHARS_MAX).collect();
-    let is_text = payload.encoding == Encoding::Text;
-    let is_cut = shown.len() < payload.data.len() || (is_text && (shown.len() as u64) < payload.bytes);
-    let size = ops::text::bytes(payload.bytes);
-    html! {
-        pre { @for line in shown.split('\n') { (visible(line, usize::MAX)) "\n" } }
-        p.muted.small {
-            @if is_cut { (say!(view, "The start of {size}", "共 {size}，仅显示开头")) } @else { (size) }
-            @if !is_text { " · base64" }
-            @if let Some(decoded) = &payload.decoded { " · " (schema(view, decoded)) }
-        }
     }
 }
 

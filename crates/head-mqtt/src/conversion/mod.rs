@@ -25,7 +25,7 @@ pub const CONVERTER: u8 = crate::coordinator::WHICH;
 
 /// Only the broker writes headers with this prefix into a recording, and commands never pass them on.
 const PREFIX: &str = "mqtt-";
-const TOPIC: &str = "mqtt-topic";
+pub const TOPIC: &str = "mqtt-topic";
 const CLIENT_ID: &str = "mqtt-client-id";
 const USER: &str = "mqtt-user";
 const QOS: &str = "mqtt-qos";

@@ -21,7 +21,8 @@ use kernel::api::origin::Origin;
 use kernel::api::query::BindingStats;
 use kernel::api::queue::{Delivery, Exchange, ExchangeSettings, Queue, QueueSettings, Route};
 use kernel::catalog::Topic;
-use model::TopicId;
+use model::batch::Record;
+use model::{PartitionId, TopicId};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -148,6 +149,11 @@ pub trait MessageDialect: Send + Sync {
     /// Returns `None` for a record without the head's layout.
     fn decode(&self, delivery: &Delivery) -> Option<Decoded>;
 
+    /// True if the head has made this plain record out of a client's message. The answer serves only for display.
+    fn has_converted(&self, _record: &Record<'_>) -> bool {
+        false
+    }
+
     /// A header's value as the head's clients wrote it. `None` if the head stores the value unchanged.
     fn shown_header(&self, _name: &[u8], _value: &[u8]) -> Option<String> {
         None
@@ -222,6 +228,12 @@ pub trait LetterDialect: Send + Sync {
     /// True if a client can choose where its record goes back to. A redrive writes with its owner's rights, and a
     /// stored record does not name its writer, so that owner must then name the destinations.
     fn has_forgeable_destinations(&self) -> bool;
+
+    /// The topic in which a group keeps its dead letters, and the search term that finds the letter of one record.
+    /// `None` if the protocol's groups have no such topic.
+    fn letter_search(&self, _group: &str, _place: (PartitionId, u64), _id: Option<&str>) -> Option<(String, String)> {
+        None
+    }
 
     /// The consequences of every redrive.
     fn warnings(&self) -> &'static [JobWarning];

@@ -143,6 +143,9 @@ pub struct RecordHeader {
     pub name: String,
     /// The value.
     pub value: Option<Payload>,
+    /// The value is JSON for a typed header, such as a number or a table of AMQP.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub typed: bool,
 }
 
 /// Consecutive records of one partition.
@@ -212,6 +215,21 @@ impl Payload {
         Payload::new(bytes, Encoding::Text, usize::MAX)
     }
 
+    /// True if `data` is only the start of the bytes.
+    pub fn is_cut(&self) -> bool {
+        (self.to_bytes().len() as u64) < self.bytes
+    }
+
+    /// The decoded value or else `data`, for one line of a list. JSON loses its needless escapes.
+    pub fn readable(&self) -> String {
+        let text = self.decoded.as_ref().and_then(Decoded::value).unwrap_or(&self.data);
+        if text.trim_start().starts_with(['{', '[', '"']) {
+            crate::text::body::unescaped(text)
+        } else {
+            text.to_owned()
+        }
+    }
+
     /// The bytes that `data` carries.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self.encoding {
@@ -220,7 +238,7 @@ impl Payload {
         }
     }
 
-    pub(super) fn new(bytes: &[u8], preferred: Encoding, bytes_max: usize) -> Payload {
+    pub fn new(bytes: &[u8], preferred: Encoding, bytes_max: usize) -> Payload {
         let (data, encoding) = match (std::str::from_utf8(bytes), preferred) {
             (Ok(text), Encoding::Text) => (text[..text.floor_char_boundary(bytes_max)].to_owned(), Encoding::Text),
             _ => (base64::write(&bytes[..bytes.len().min(bytes_max)]), Encoding::Base64),
@@ -472,7 +490,8 @@ impl Records {
 fn record_row(offset: u64, record: &batch::Record<'_>) -> Record {
     let payload = |bytes| Payload::new(bytes, Encoding::Text, ANSWER_BYTES_MAX);
     let headers = record.headers().take(HEADERS_MAX);
-    let headers = headers.map(|(name, value)| RecordHeader { name: payload(name).data, value: value.map(payload) });
+    let headers =
+        headers.map(|(name, value)| RecordHeader { name: payload(name).data, value: value.map(payload), typed: false });
     Record {
         offset,
         timestamp_ms: record.timestamp_ms,

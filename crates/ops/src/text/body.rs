@@ -39,11 +39,38 @@ pub fn forms(body: &[u8]) -> Vec<Form> {
 /// Shows a body in one of its [`forms`].
 pub fn show(body: &[u8], form: Form) -> String {
     match form {
-        Form::Json => indented(&String::from_utf8_lossy(body)),
+        Form::Json => indented(&unescaped(&String::from_utf8_lossy(body))),
         Form::Text => String::from_utf8_lossy(body).into_owned(),
         Form::Protobuf => protobuf(body, 0).unwrap_or_else(|| hex(body)),
         Form::Hex => hex(body),
     }
+}
+
+/// Undoes the escapes that JSON allows but does not need: Python and PHP write `\u5f20`, and PHP writes `\/`.
+pub fn unescaped(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    let mut rest = json;
+    while let Some(at) = rest.find('\\') {
+        out.push_str(&rest[..at]);
+        rest = &rest[at..];
+        let unit = |at: usize| u16::from_str_radix(rest.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
+        let letter = char::decode_utf16([0, 6].into_iter().map_while(unit)).next().and_then(Result::ok);
+        let (letter, bytes) = match letter {
+            Some(letter) if !matches!(letter, '"' | '\\') && !super::shell::is_hidden(letter) => {
+                (letter, 6 * letter.len_utf16())
+            }
+            _ if rest.starts_with("\\/") => ('/', 2),
+            // An escaped backslash begins no further escape.
+            _ if rest.starts_with("\\\\") => {
+                out.push('\\');
+                ('\\', 2)
+            }
+            _ => ('\\', 1),
+        };
+        out.push(letter);
+        rest = &rest[bytes..];
+    }
+    out + rest
 }
 
 fn is_printable(text: &str) -> bool {

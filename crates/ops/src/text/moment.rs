@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Parses and formats times and log positions.
 //!
-//! Owns: RFC 3339, relative times, offsets.
+//! Owns: RFC 3339, time zones, relative times, offsets.
 //! Must not know: the clock; `now_ms` is an argument.
 
 use chrono::{DateTime, Datelike, SecondsFormat};
 use contract::settings::{Kind, Value};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{Timestamp, civil};
 
 /// A position in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +28,41 @@ pub const POSITION_FORMS: &str = "earliest, latest, an offset (-10 is ten before
 
 const DAY_MS: i64 = 86_400_000;
 const FAR_MS: u64 = 100 * 366 * DAY_MS as u64;
+
+/// The time zone in which a person reads and types times.
+#[derive(Clone, Debug)]
+pub struct Zone(TimeZone);
+
+impl Zone {
+    /// Takes a name of IANA's database, such as `Asia/Shanghai`. Every other name means UTC.
+    pub fn named(name: &str) -> Zone {
+        Zone(TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown()).unwrap_or(TimeZone::UTC))
+    }
+
+    pub fn name(&self) -> &str {
+        self.0.iana_name().unwrap_or("UTC")
+    }
+
+    /// Formats a time as `2026-11-25 16:00:00.000 UTC+08:00`, which [`read_time`] takes in every zone.
+    pub fn write(&self, ms: i64) -> Option<String> {
+        let time = Timestamp::from_millisecond(ms).ok()?.to_zoned_datetime(self.0.clone());
+        Some(time.strftime("%Y-%m-%d %H:%M:%S%.3f UTC%:z").to_string().trim_end_matches("+00:00").to_owned())
+    }
+
+    /// Adds this zone to a date or a time without a zone, and leaves every other text as it is. A time that a change of
+    /// the clocks skips or repeats stays without a zone, so that [`read_time`] refuses it.
+    pub fn complete(&self, text: &str) -> String {
+        let time = read_local(text.trim()).and_then(|local| self.0.to_ambiguous_timestamp(local).unambiguous().ok());
+        time.and_then(|time| write_rfc3339(time.as_millisecond())).unwrap_or_else(|| text.trim().to_owned())
+    }
+}
+
+/// Parses `2026-11-25`, with or without a time of day.
+fn read_local(text: &str) -> Option<civil::DateTime> {
+    // The library would take the offset 20261125 for a date, and would ignore a zone.
+    let is_local = text.get(4..5) == Some("-") && !text.get(10..)?.contains(['+', '-', '[']);
+    text.parse().ok().filter(|_| is_local)
+}
 
 /// Parses a position.
 ///
@@ -81,6 +118,10 @@ pub fn read_duration_ms(text: &str) -> Result<i64, String> {
 
 /// Parses a time with its zone, or a date, which means midnight in UTC.
 fn read_rfc3339(text: &str) -> Option<i64> {
+    if let Some((local, offset)) = text.split_once(" UTC") {
+        let text = format!("{}{}", read_local(local)?, if offset.is_empty() { "Z" } else { offset });
+        return Some(DateTime::parse_from_rfc3339(&text).ok()?.timestamp_millis());
+    }
     let time =
         DateTime::parse_from_rfc3339(text).or_else(|_| DateTime::parse_from_rfc3339(&format!("{text}T00:00:00Z")));
     Some(time.ok()?.timestamp_millis())

@@ -2,9 +2,10 @@
 //! The topic name, the flags and the properties of a record that an MQTT client published.
 
 use contract::Head;
-use head_mqtt::{Delivered, topic};
+use head_mqtt::{Delivered, conversion, topic};
 use kernel::api::origin::Origin;
 use kernel::api::queue::Delivery;
+use model::batch::Record;
 use ops::admin::Fields;
 use ops::admin::dialect::{Decoded, MessageDialect};
 use ops::admin::messages::Payload;
@@ -46,6 +47,10 @@ impl MessageDialect for MqttRecords {
         }
         // User properties may repeat a name, so the record's own headers stand for them.
         Some(Decoded { key: Some(topic::of_key(key)), properties, headers: None })
+    }
+
+    fn has_converted(&self, record: &Record<'_>) -> bool {
+        record.headers().next().is_some_and(|(name, _)| name == conversion::TOPIC.as_bytes())
     }
 
     fn shown_header(&self, name: &[u8], value: &[u8]) -> Option<String> {

@@ -5,9 +5,11 @@
 
 use super::dialect::RocketMqDialect;
 use head_rocketmq::dead_letters::Letter;
+use head_rocketmq::ids::physical_offset;
 use head_rocketmq::topics::DEAD_LETTER_PREFIX;
 use kernel::auth::Action;
 use kernel::catalog::Topic;
+use model::PartitionId;
 use ops::admin::dead_letters::shapes::{DeadLetter, JobOutcome, JobWarning};
 use ops::admin::dialect::{LetterDialect, ReadLetters};
 use ops::admin::host::Pending;
@@ -27,6 +29,12 @@ impl LetterDialect for RocketMqDialect {
     /// Every letter goes to the group in the name of its dead-letter topic.
     fn has_forgeable_destinations(&self) -> bool {
         false
+    }
+
+    /// The letter of a record without an id gets an id that ends with the record's physical offset.
+    fn letter_search(&self, group: &str, place: (PartitionId, u64), id: Option<&str>) -> Option<(String, String)> {
+        let by_place = || format!("text:{:016X}", physical_offset(place.0, place.1));
+        Some((format!("{DEAD_LETTER_PREFIX}{group}"), id.map_or_else(by_place, |id| format!("id:{id}"))))
     }
 
     fn warnings(&self) -> &'static [JobWarning] {

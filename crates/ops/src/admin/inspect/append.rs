@@ -27,14 +27,30 @@ use std::collections::BTreeMap;
 pub struct NewRecord {
     /// The partition's index. By default the key chooses as in Kafka's clients, and a record without a key goes to 0.
     pub partition: Option<u32>,
-    /// The key, as text.
+    /// The key.
     pub key: Option<String>,
+    /// The encoding of `key`. The default is `string`.
+    pub key_encoding: Option<Encoding>,
     /// The value. Null writes a tombstone.
     pub value: Option<String>,
     /// The encoding of `value`. The default is `string`.
     pub encoding: Option<Encoding>,
     /// The headers, as text.
     pub headers: Option<BTreeMap<String, String>>,
+    /// Further headers in their order. These may repeat a name, and may be null or binary.
+    pub header_list: Option<Vec<NewHeader>>,
+}
+
+/// A header of a new record.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewHeader {
+    /// The name.
+    pub name: String,
+    /// The value.
+    pub value: Option<String>,
+    /// The encoding of `value`. The default is `string`.
+    pub encoding: Option<Encoding>,
 }
 
 /// The place of a new record.
@@ -51,17 +67,16 @@ impl Admin {
     pub async fn append(&self, namespace: &str, topic: &str, new: NewRecord) -> Result<Appended> {
         let scope = self.enter(namespace)?;
         let topic = topics::find(&scope, topic)?;
-        let value = match (new.value, new.encoding) {
-            (Some(text), Some(Encoding::Base64)) => {
-                Some(base64::read(&text).ok_or_else(|| AdminError::invalid("value is not base64"))?.into())
-            }
-            (text, _) => text.map(Bytes::from),
-        };
-        let by_key = new.key.as_ref().map(|key| partitioner::place_of(key.as_bytes(), topic.partitions.len()) as u32);
+        let value = bytes_of("value", new.value, new.encoding)?;
+        let key = bytes_of("key", new.key, new.key_encoding)?;
+        let by_key = key.as_ref().map(|key| partitioner::place_of(key, topic.partitions.len()) as u32);
         let headers = new.headers.into_iter().flatten().map(|(name, value)| (name.into(), Some(value.into())));
+        let mut headers: Vec<_> = headers.collect();
+        for NewHeader { name, value, encoding } in new.header_list.into_iter().flatten() {
+            headers.push((name.into(), bytes_of("a header", value, encoding)?));
+        }
         let timestamp_ms = self.host.now().wall_ms as i64;
-        let record =
-            batch::NewRecord { timestamp_ms, key: new.key.map(Bytes::from), value, headers: headers.collect() };
+        let record = batch::NewRecord { timestamp_ms, key, value, headers };
         append(&scope, &topic, new.partition.or(by_key).unwrap_or(0), record, Origin::VERBATIM).await
     }
 
@@ -97,6 +112,15 @@ impl Admin {
             Reply::Routed(routed) => Ok(routed.map(|it| Published { routed: it.queues > 0 && it.refused == 0 })?),
             _ => Err(AdminError::wrong_reply()),
         }
+    }
+}
+
+fn bytes_of(field: &str, text: Option<String>, encoding: Option<Encoding>) -> Result<Option<Bytes>> {
+    match (text, encoding) {
+        (Some(text), Some(Encoding::Base64)) => {
+            Ok(Some(base64::read(&text).ok_or_else(|| AdminError::invalid(format!("{field} is not base64")))?.into()))
+        }
+        (text, _) => Ok(text.map(Bytes::from)),
     }
 }
 

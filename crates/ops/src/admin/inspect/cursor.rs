@@ -2,7 +2,7 @@
 //! The position of a search or a tail. The caller keeps the position, so the node keeps no state between calls.
 //!
 //! ```text
-//! base64url of varints: fingerprint | stamp | token | each { partition | from | end - from }
+//! base64url of varints: fingerprint | stamp | token | each { partition | from | end - from | newest_ms + 1 }
 //! ```
 //! Invariant: a cursor is hostile and carries no right. A forged cursor selects other offsets of the same source.
 
@@ -10,10 +10,10 @@ use crate::admin::{AdminError, Result};
 use model::{base64, varint};
 use std::hash::{Hash, Hasher};
 
-/// A cursor of this many partitions takes about 10 KB, and still fits into a page's address.
+/// A cursor of this many partitions takes about 18 KB, and still fits into a page's address.
 pub(super) const SPANS_MAX: usize = 1_024;
-/// A span takes at most 25 bytes, which base64 makes 34.
-const TEXT_BYTES_MAX: usize = 34 * (SPANS_MAX + 2);
+/// A span takes at most 35 bytes, which base64 makes 47.
+const TEXT_BYTES_MAX: usize = 47 * (SPANS_MAX + 2);
 
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
@@ -30,9 +30,15 @@ pub(super) struct Span {
     pub partition: u32,
     pub from: u64,
     pub end: u64,
+    /// The time of the newest match that the span can still hold, if its timestamps ascend. `u64::MAX` if unknown.
+    pub newest_ms: u64,
 }
 
 impl Span {
+    pub fn new(partition: u32, from: u64, end: u64) -> Span {
+        Span { partition, from, end, newest_ms: u64::MAX }
+    }
+
     pub fn len(&self) -> u64 {
         self.end.saturating_sub(self.from)
     }
@@ -51,7 +57,10 @@ impl Cursor {
     }
 
     pub fn write(&self, fingerprint: u64) -> String {
-        let spans = self.spans.iter().flat_map(|span| [span.partition.into(), span.from, span.len()]);
+        let spans = self
+            .spans
+            .iter()
+            .flat_map(|span| [span.partition.into(), span.from, span.len(), span.newest_ms.wrapping_add(1)]);
         let mut bytes = Vec::new();
         for number in [fingerprint, self.stamp, self.token].into_iter().chain(spans) {
             varint::write_u64(&mut bytes, number);
@@ -78,7 +87,7 @@ impl Cursor {
             let from = varint::read_u64(rest)?;
             // Kafka's offsets are signed, so no partition reaches beyond this bound.
             let end = from.checked_add(varint::read_u64(rest)?).filter(|end| i64::try_from(*end).is_ok())?;
-            spans.push(Span { partition, from, end });
+            spans.push(Span { partition, from, end, newest_ms: varint::read_u64(rest)?.wrapping_sub(1) });
         }
         (given == fingerprint && spans.len() <= SPANS_MAX).then_some(Cursor { stamp, token, spans })
     }

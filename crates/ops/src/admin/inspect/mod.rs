@@ -7,6 +7,7 @@
 //! | `terms.rs` | the terms of a search, and the test of a record |
 //! | `cursor.rs` | the position of a search or a tail, as text |
 //! | `scan.rs` | the walk through partitions and queues, within the bounds of one call |
+//! | `merge.rs` | the order of a search: all partitions by time, newest first |
 //! | `search.rs`, `tail.rs`, `single.rs` | the operations |
 //! | `newest.rs` | the newest records of a topic, for the test of a trigger |
 //! | `append.rs` | the two writes that accompany a look: a new record, and a copy |
@@ -16,6 +17,7 @@
 
 mod append;
 mod cursor;
+mod merge;
 mod newest;
 mod scan;
 mod search;
@@ -24,10 +26,10 @@ mod stored;
 mod tail;
 mod terms;
 
-pub use append::{Appended, NewRecord};
+pub use append::{Appended, NewHeader, NewRecord};
 pub(super) use newest::visit_newest;
 pub use search::{Matches, Search};
-pub use single::{GroupStatus, MessageAddress, MessageAnswer, Status};
+pub use single::{GroupStatus, LetterPlace, MessageAddress, MessageAnswer, Status};
 pub use stored::StoredMessage;
 pub use tail::{Tail, Tailed};
 pub use terms::split_terms;

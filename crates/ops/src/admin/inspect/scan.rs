@@ -7,10 +7,11 @@
 //! Every command runs as the caller, so the kernel checks the right again and the caller's quotas pay for the bytes.
 
 use super::cursor::{SPANS_MAX, Span};
+use super::merge::Window;
 use super::stored::{Seen, StoredMessage};
 use super::terms::Terms;
 use crate::admin::error::{denied, not_now};
-use crate::admin::messages::json_bytes;
+use crate::admin::messages::{MessageState, json_bytes};
 use crate::admin::schemas::Decoder;
 use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope, queues, topics};
 use bytes::Bytes;
@@ -30,9 +31,11 @@ use std::sync::Arc;
 /// A call ends after this time, after examining this many bytes, or with the message that crosses this size.
 const CALL_US_MAX: u64 = 1_000_000;
 const SCANNED_BYTES_MAX: u64 = 256 * 1024 * 1024;
-const ANSWER_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(super) const ANSWER_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// One read is small, so that a shard serves its publishers between two reads.
 pub(super) const READ_BYTES_MAX: u32 = 1024 * 1024;
+/// A read asks for this much for each wanted offset, so that a short span reads little beyond its end.
+const READ_BYTES_PER_OFFSET: u64 = 4 * 1024;
 const VALUE_BYTES_DEFAULT: usize = 1024;
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
@@ -65,7 +68,7 @@ impl Source {
             Source::Topic(topic) => topic,
             Source::Queue(name) => {
                 let Browsed { next, end, .. } = browse(scope, name, 0, 0).await?;
-                return Ok(vec![Span { partition: 0, from: next, end }]);
+                return Ok(vec![Span::new(0, next, end)]);
             }
         };
         let chosen: Vec<u32> = partition.map_or_else(|| (0..topic.partitions.len() as u32).collect(), |one| vec![one]);
@@ -90,7 +93,7 @@ impl Source {
         }
         let spans = chosen.into_iter().zip(offsets.as_chunks::<2>().0).map(|(partition, [from, end])| {
             let end = end.unwrap_or(0);
-            Span { partition, from: from.unwrap_or(end).min(end), end }
+            Span::new(partition, from.unwrap_or(end).min(end), end)
         });
         Ok(spans.collect())
     }
@@ -124,13 +127,17 @@ impl Source {
 /// The matches of one call.
 pub(super) struct Scan<'a> {
     admin: &'a Admin,
-    scope: &'a Scope,
+    pub scope: &'a Scope,
     terms: &'a Terms<'a>,
     decoder: Decoder,
     count_max: usize,
     value_bytes_max: usize,
     deadline_us: u64,
     answer_bytes: usize,
+    /// Takes the matches in place of `messages`, while [`Scan::window`] runs.
+    window: Option<Window>,
+    /// Only a queue's messages in this state match.
+    pub state: Option<MessageState>,
     pub messages: Vec<StoredMessage>,
     pub scanned_bytes: u64,
     /// The records of batches that cannot be decompressed.
@@ -154,26 +161,23 @@ impl<'a> Scan<'a> {
             value_bytes_max,
             deadline_us: scope.host.now().mono_us + CALL_US_MAX,
             answer_bytes: 0,
+            window: None,
+            state: None,
             messages: Vec::new(),
             scanned_bytes: 0,
             unreadable: 0,
         }
     }
 
-    /// Shrinks the spans until all are empty or a bound is reached. With `by_index`, spans shrink from their ends.
+    /// Shrinks the spans from their starts, until all are empty or a bound is reached.
     ///
     /// # Errors
     /// A shard refused. After some progress, a passing trouble only ends the call, and the progress stays.
-    pub async fn run(&mut self, source: &Source, spans: &mut [Span], by_index: bool) -> Result<()> {
+    pub async fn run(&mut self, source: &Source, spans: &mut [Span]) -> Result<()> {
         let mut has_progress = false;
         for span in spans {
             while span.len() > 0 && !self.is_full() && !(has_progress && self.is_spent()) {
-                let step = match source {
-                    Source::Queue(name) => self.step_in_queue(name, span).await,
-                    Source::Topic(topic) if by_index => self.step_in_index(topic, span).await,
-                    Source::Topic(topic) => self.step_in_topic(topic, span).await,
-                };
-                match step {
+                match self.step(source, span).await {
                     Err(error) if error.kind == ErrorKind::Unavailable && has_progress => return Ok(()),
                     step => step?,
                 }
@@ -183,11 +187,33 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
+    /// Collects the newest matches of a span. With `may_give_up`, returns `None` if the call ends before the span.
+    pub async fn window(&mut self, source: &Source, mut span: Span, may_give_up: bool) -> Result<Option<Window>> {
+        self.window = Some(Window::new(span.from, self.count_max));
+        while span.len() > 0 && !(may_give_up && self.is_spent()) {
+            self.step(source, &mut span).await?;
+        }
+        Ok(self.window.take().filter(|_| span.len() == 0))
+    }
+
+    async fn step(&mut self, source: &Source, span: &mut Span) -> Result<()> {
+        match source {
+            Source::Queue(name) => self.step_in_queue(name, span).await,
+            Source::Topic(topic) => self.step_in_topic(topic, span).await,
+        }
+    }
+
+    async fn collect(&mut self, seen: Seen) -> Result<()> {
+        let Some(window) = &mut self.window else { return self.keep(&seen).await };
+        window.push(seen);
+        Ok(())
+    }
+
     pub fn is_full(&self) -> bool {
         self.messages.len() >= self.count_max || self.answer_bytes >= ANSWER_BYTES_MAX
     }
 
-    fn is_spent(&self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.scanned_bytes >= SCANNED_BYTES_MAX || self.scope.host.now().mono_us >= self.deadline_us
     }
 
@@ -222,10 +248,12 @@ impl<'a> Scan<'a> {
         let end = span.end;
         for seen in browsed.records.into_iter().map(Seen::from).take_while(|seen| seen.offset() < end) {
             self.scanned_bytes += seen.delivery.record.len() as u64;
-            if self.matches(&seen.record()?, seen.delivery.origin).await {
-                self.keep(&seen).await?;
+            let next = seen.offset() + 1;
+            let has_state = self.state.is_none() || self.state == seen.state();
+            if has_state && self.matches(&seen.record()?, seen.delivery.origin).await {
+                self.collect(seen).await?;
             }
-            span.from = seen.offset() + 1;
+            span.from = next;
             if self.is_full() {
                 return Ok(());
             }
@@ -235,7 +263,8 @@ impl<'a> Scan<'a> {
     }
 
     async fn step_in_topic(&mut self, topic: &Topic, span: &mut Span) -> Result<()> {
-        let read = match read(self.scope, topic, span.partition, span.from, READ_BYTES_MAX).await? {
+        let bytes_max = span.len().saturating_mul(READ_BYTES_PER_OFFSET).min(READ_BYTES_MAX.into()) as u32;
+        let read = match read(self.scope, topic, span.partition, span.from, bytes_max).await? {
             Ok(read) if read.next.0 > span.from => read,
             // Retention has overtaken the span.
             Err(start) if start > span.from => {
@@ -262,18 +291,27 @@ impl<'a> Scan<'a> {
     }
 
     async fn scan_batch(&mut self, header: &Header, bytes: &Bytes, span: &mut Span) -> Result<()> {
+        if let Some(window) = &mut self.window {
+            window.first_ms.get_or_insert(header.max_timestamp_ms);
+            window.batch_count = header.record_count.unsigned_abs().into();
+        }
         let inflated = batch::inflate(bytes, header).unwrap_or_else(|_| {
-            self.unreadable += u64::from(header.record_count.unsigned_abs());
+            self.unreadable += header.next_offset().0.min(span.end).saturating_sub(header.base_offset.0.max(span.from));
             Bytes::new()
         });
         self.scanned_bytes += inflated.len().max(bytes.len()) as u64;
         // A batch has one producer, so its first body tells whether the terms may hide in encoded values.
         let first = || records(&inflated, header).map(|(_, record)| record).find(|record| record.value.is_some());
-        if self.terms.may_match(&inflated) || first().is_some_and(|record| self.needs_decoding(&record)) {
+        // A producer may compress only its large bodies, and spells the header's name with or without capitals.
+        let names_encoding = || self.terms.reads_body() && memchr::memmem::find(&inflated, b"ncoding").is_some();
+        if self.terms.may_match(&inflated)
+            || names_encoding()
+            || first().is_some_and(|record| self.needs_decoding(&record))
+        {
             let origin = Origin::of_stored(header);
             for (offset, record) in records(&inflated, header) {
                 if (span.from..span.end).contains(&offset) && self.matches(&record, origin).await {
-                    self.keep(&Seen::in_topic(span.partition, offset, &record, origin)).await?;
+                    self.collect(Seen::in_topic(span.partition, offset, &record, origin)).await?;
                     span.from = offset + 1;
                     if self.is_full() {
                         return Ok(());
@@ -290,7 +328,8 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    async fn step_in_index(&mut self, topic: &Topic, span: &mut Span) -> Result<()> {
+    /// Asks the index for the newest matches of a span.
+    pub async fn window_in_index(&mut self, topic: &Topic, span: Span) -> Result<Window> {
         let (kind, term) =
             self.terms.indexed().ok_or_else(|| AdminError::invalid("the cursor needs a key or an id"))?;
         let place = topics::placement(topic, span.partition)?;
@@ -311,20 +350,17 @@ impl<'a> Scan<'a> {
             FindError::Denied => denied("read"),
             FindError::Overloaded | FindError::Storage | FindError::NotOwner => not_now(&error),
         })?;
-        for stored in &found.records {
+        let mut window = Window::new(found.resume.map_or(span.from, |resume| resume.0), self.count_max);
+        for stored in found.records.iter().rev() {
+            window.first_ms.get_or_insert(stored.timestamp_ms);
             self.scanned_bytes += stored.record.len() as u64;
             if let Some(record) = Record::of(&stored.record, stored.timestamp_ms)
                 && self.matches(&record, stored.origin).await
             {
-                self.keep(&Seen::in_topic(span.partition, stored.offset.0, &record, stored.origin)).await?;
-            }
-            span.end = stored.offset.0;
-            if self.is_full() {
-                return Ok(());
+                window.push(Seen::in_topic(span.partition, stored.offset.0, &record, stored.origin));
             }
         }
-        span.end = found.resume.map_or(span.from, |resume| resume.0);
-        Ok(())
+        Ok(window)
     }
 }
 

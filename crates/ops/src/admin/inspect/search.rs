@@ -5,9 +5,11 @@
 //! Invariant: the first call fixes the end offsets, so every search ends.
 
 use super::cursor::{Cursor, fingerprint};
+use super::merge::newest_first;
 use super::scan::{Scan, Source, value_bytes};
 use super::stored::StoredMessage;
 use super::terms::Terms;
+use crate::admin::messages::MessageState;
 use crate::admin::{Admin, AdminError, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,6 +27,10 @@ pub struct Search {
     pub queue: Option<String>,
     /// Only this partition of the topic.
     pub partition: Option<u32>,
+    /// Reads a queue or one partition forwards from this offset, in place of backwards from its end.
+    pub from_offset: Option<u64>,
+    /// Only the queue's messages in this state.
+    pub state: Option<MessageState>,
     /// Up to 8 terms that must all match: `key:VALUE`, `id:VALUE`, `header.NAME:VALUE`, `$.PATH:VALUE`, or plain text.
     pub terms: Option<Vec<String>>,
     /// The earliest timestamp, in milliseconds since 1970.
@@ -42,7 +48,7 @@ pub struct Search {
 /// One step of a search.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Matches {
-    /// The new matches, partition by partition. The index gives the newest first, and a scan gives the oldest first.
+    /// The new matches, newest first across all partitions and calls. With `from_offset`, oldest first.
     pub messages: Vec<StoredMessage>,
     /// Continues the search; null at its end.
     pub cursor: Option<String>,
@@ -76,14 +82,29 @@ impl Admin {
             (None, Some(queue)) => Source::queue(&scope, queue)?,
             _ => return Err(AdminError::invalid("name either a topic or a queue")),
         };
-        let request = fingerprint(("search", &search.topic, &search.queue, texts));
+        match source {
+            Source::Topic(_) if search.state.is_some() => return Err(AdminError::invalid("only a queue has states")),
+            Source::Queue(_) if search.partition.is_some() => {
+                return Err(AdminError::invalid("a queue has no partitions"));
+            }
+            _ => {}
+        }
+        let request = fingerprint(("search", &search.topic, &search.queue, texts, search.from_offset));
         let mut cursor = match &search.cursor {
             Some(text) => Cursor::read(text, request)?,
             None => {
                 // Without an index the kernel would scan too, but without progress and without a charge.
                 let has_index = matches!(&source, Source::Topic(topic) if topic.settings.is_indexed);
-                let spans = source.spans(&scope, search.partition, search.since_ms).await?;
-                let cursor = Cursor { stamp: 0, token: (has_index && terms.indexed().is_some()).into(), spans };
+                let mut spans = source.spans(&scope, search.partition, search.since_ms).await?;
+                match (search.from_offset, &mut spans[..]) {
+                    (None, _) => {}
+                    (Some(offset), [span]) => span.from = span.from.max(offset),
+                    (Some(_), _) => {
+                        return Err(AdminError::invalid("an offset belongs to one partition: name that partition"));
+                    }
+                }
+                let by_index = has_index && terms.indexed().is_some() && search.from_offset.is_none();
+                let cursor = Cursor { stamp: 0, token: by_index.into(), spans };
                 Cursor { stamp: cursor.remaining(), ..cursor }
             }
         };
@@ -92,7 +113,11 @@ impl Admin {
             return Err(AdminError::conflict("the index of this search has ended; start again without the cursor"));
         }
         let mut scan = Scan::new(self, &scope, &terms, limit as usize, value_bytes(search.value_bytes_max));
-        scan.run(&source, &mut cursor.spans, indexed).await?;
+        scan.state = search.state;
+        match search.from_offset {
+            Some(_) => scan.run(&source, &mut cursor.spans).await?,
+            None => newest_first(&mut scan, &source, &mut cursor.spans, indexed).await?,
+        }
         cursor.spans.retain(|span| span.len() > 0);
         if !scan.messages.is_empty() {
             let kind = if search.topic.is_some() { "topic" } else { "queue" };

@@ -5,15 +5,18 @@
 //! Nothing records a status. A group's ledger tells the status, or else the group's committed offset.
 
 use super::scan::{Source, VALUE_BYTES_MAX};
+use super::search::Search;
 use super::stored::{Seen, StoredMessage};
 use crate::admin::connections::Connection;
+use crate::admin::dead_letters::shapes::DeadLetter;
+use crate::admin::dead_letters::{dialect_of, letter_of};
 use crate::admin::error::{not_now, optional};
 use crate::admin::groups::{GroupSummary, visible_groups};
 use crate::admin::messages::json_bytes;
 use crate::admin::schemas::Decoder;
 use crate::admin::{Admin, AdminError, Result, Scope, offsets, topics};
 use kernel::api::lease::{self, LedgerAction, Manage, Progress};
-use kernel::auth::Principal;
+use kernel::auth::{Action, Principal};
 use kernel::catalog::Topic;
 use kernel::{Command, Reply};
 use model::Offset;
@@ -23,6 +26,8 @@ use serde::{Deserialize, Serialize};
 /// An answer asks this many groups at most, and this many at a time.
 const GROUPS_MAX: usize = 1_000;
 const WAVE_GROUPS_MAX: usize = 64;
+/// An answer begins no further search for dead letters after this time, and is then incomplete.
+const LETTERS_US_MAX: u64 = 500_000;
 
 /// The place of one message.
 #[derive(Clone, Copy, Debug)]
@@ -39,9 +44,11 @@ pub struct MessageAnswer {
     /// The connection that holds a queue's message, if the caller may see that connection.
     #[serde(rename = "holder")]
     pub lease_holder: Option<Connection>,
+    /// When and why the message died, if it is a dead letter.
+    pub dead_letter: Option<DeadLetter>,
     /// The visible groups that read the message's topic.
     pub groups: Vec<GroupStatus>,
-    /// False if some groups did not answer, or if the namespace has more than 1,000 groups.
+    /// False if some groups or their dead letters could not be read, or if the namespace has more than 1,000 groups.
     pub groups_complete: bool,
 }
 
@@ -60,6 +67,19 @@ pub struct GroupStatus {
     pub deliveries: Option<u32>,
     /// The end of the lease or of the retry's delay, in milliseconds since 1970.
     pub until_ms: Option<u64>,
+    /// The dead letter of a message that the group has given up.
+    pub letter: Option<LetterPlace>,
+}
+
+/// The place of a dead letter.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LetterPlace {
+    /// The group's dead-letter topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: u32,
+    /// The letter's offset.
+    pub offset: u64,
 }
 
 /// The progress of a group with a message.
@@ -72,8 +92,10 @@ pub enum Status {
     Leased,
     /// A delivery failed, and the group gets the message again.
     Retrying,
-    /// The group has finished, filtered, skipped or given up the message.
+    /// The group has moved on: it has finished, filtered or skipped the message, or retries a copy.
     Passed,
+    /// The group's dead-letter topic has the message.
+    GivenUp,
 }
 
 impl MessageAddress<'_> {
@@ -108,12 +130,57 @@ impl Admin {
             Some(id) => optional(self.connection(id).await)?,
             None => None,
         };
-        let (groups, groups_complete) = match source {
+        let dead_letter = death(&scope, &source, &seen).await;
+        let (mut groups, mut groups_complete) = match &source {
             // A lost coordinator must not hide the message.
-            Source::Topic(topic) => statuses(&scope, &topic, &seen).await.unwrap_or((Vec::new(), false)),
+            Source::Topic(topic) => statuses(&scope, topic, &seen).await.unwrap_or((Vec::new(), false)),
             Source::Queue(_) => (Vec::new(), true),
         };
-        Ok(MessageAnswer { message, lease_holder, groups, groups_complete })
+        if let Source::Topic(topic) = &source {
+            groups_complete &= self.find_letters(&scope, topic, &message, &mut groups).await?;
+        }
+        Ok(MessageAnswer { message, lease_holder, dead_letter, groups, groups_complete })
+    }
+
+    /// Marks the groups that have given the message up. Returns false if that stays unknown for some group.
+    async fn find_letters(
+        &self,
+        scope: &Scope,
+        topic: &Topic,
+        message: &StoredMessage,
+        groups: &mut [GroupStatus],
+    ) -> Result<bool> {
+        let place = (topics::placement(topic, message.partition.unwrap_or(0))?.partition, message.offset);
+        let deadline_us = self.host.now().mono_us + LETTERS_US_MAX;
+        let mut is_complete = true;
+        for group in groups.iter_mut().filter(|group| group.status == Status::Passed) {
+            let dialect = self.host.group_dialects().into_iter().find(|it| it.protocol() == group.protocol);
+            let wanted =
+                dialect.and_then(|it| it.letters()?.letter_search(&group.group_id, place, message.id.as_deref()));
+            let Some((name, term)) = wanted.filter(|(name, _)| **name != *topic.name) else { continue };
+            // Unchecked: the caller may describe the group, and the search itself runs with the caller's rights.
+            if optional(topics::find(&scope.acting_as(Principal::System), &name))?.is_none() {
+                continue;
+            }
+            if self.host.now().mono_us >= deadline_us || !scope.ctx.allows_topic(&name, Action::Read) {
+                is_complete = false;
+                continue;
+            }
+            let search = Search { topic: Some(name.clone()), terms: Some(vec![term]), ..Search::default() };
+            // A letter names its original topic in a property, and another topic may have a message of the same id.
+            let is_own =
+                |letter: &StoredMessage| letter.properties.values().any(|it| it.as_str() == Some(&*topic.name));
+            let found = self.search(&scope.name, &search).await;
+            match found.map(|found| (found.messages.into_iter().find(is_own), found.cursor)) {
+                Ok((Some(StoredMessage { partition, offset, .. }), _)) => {
+                    group.status = Status::GivenUp;
+                    group.letter = Some(LetterPlace { topic: name, partition: partition.unwrap_or(0), offset });
+                }
+                Ok((None, None)) => {}
+                Ok((None, Some(_))) | Err(_) => is_complete = false,
+            }
+        }
+        Ok(is_complete)
     }
 
     /// The offset of the first record at or after a time, or else the partition's end.
@@ -125,6 +192,16 @@ impl Admin {
             None => Ok(offsets::bounds(&scope, placement).await?.end),
         }
     }
+}
+
+async fn death(scope: &Scope, source: &Source, seen: &Seen) -> Option<DeadLetter> {
+    let Source::Topic(topic) = source else {
+        return Some(letter_of(&seen.delivery)).filter(|letter| letter.destination.is_some());
+    };
+    let (_, dialect) = dialect_of(scope, &topic.name)?;
+    // A protocol may ask for a further right on its letters. A caller without that right sees a plain message.
+    let read = dialect.read(scope, topic, seen.partition?, seen.offset(), 1).await.ok()?;
+    read.letters.into_iter().find(|letter| letter.offset == seen.offset())
 }
 
 /// Returns the statuses, and whether every visible group was asked.
@@ -185,5 +262,5 @@ fn row(group: &GroupSummary, committed_offset: Option<u64>, progress: Progress) 
     };
     let group_id = group.group_id.clone();
     let protocol = group.protocol.clone();
-    GroupStatus { group_id, protocol, status, committed_offset, deliveries, until_ms }
+    GroupStatus { group_id, protocol, status, committed_offset, deliveries, until_ms, letter: None }
 }

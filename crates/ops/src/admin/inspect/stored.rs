@@ -22,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 const HEADERS_MAX: usize = 100;
-/// Keys, ids, and the names and values of headers are cut at this size.
+/// A caller that asks for a long body also gets one header for each KiB of that size, up to this number.
+const ASKED_HEADERS_MAX: usize = 4_096;
+/// Ids and the names of headers are cut at this size. Keys and values are cut like the body, but never below it.
 const FIELD_BYTES_MAX: usize = 4 * 1024;
 
 /// A message in a topic or a queue.
@@ -42,8 +44,11 @@ pub struct StoredMessage {
     pub id: Option<String>,
     /// The fields that only the writing protocol has, such as AMQP's `exchange`, RocketMQ's `tag` or MQTT's `qos`.
     pub properties: Fields,
-    /// The first 100 headers, each cut at 4 KiB.
+    /// The first 100 headers or more. Each value is cut like the body, but not below 4 KiB.
     pub headers: Vec<RecordHeader>,
+    /// The number of all headers.
+    #[serde(default)]
+    pub header_count: usize,
     /// The first 100 attributes of a CloudEvent in binary or structured mode, each cut at 4 KiB; null for no event.
     pub event: Option<Fields>,
     /// The body.
@@ -56,6 +61,14 @@ pub struct StoredMessage {
     pub due_at_ms: Option<u64>,
     /// The failed deliveries, if the queue counts them.
     pub failures: u32,
+}
+
+impl StoredMessage {
+    /// True if a part of the key, the body or the headers is missing.
+    pub fn is_cut(&self) -> bool {
+        let values = self.headers.iter().flat_map(|header| &header.value);
+        self.headers.len() < self.header_count || values.chain(&self.key).chain(&self.value).any(Payload::is_cut)
+    }
 }
 
 /// A record on its way into an answer. A topic's record takes the form of a delivery, which every head can decode.
@@ -80,6 +93,14 @@ impl Seen {
         self.delivery.lease.handle.key
     }
 
+    pub fn state(&self) -> Option<MessageState> {
+        self.status.map(|status| match status.state {
+            RecordState::Ready => MessageState::Ready,
+            RecordState::Leased => MessageState::Delivered,
+            RecordState::Held => MessageState::Held,
+        })
+    }
+
     pub fn record(&self) -> Result<Record<'_>> {
         let record = Record::of(&self.delivery.record, self.delivery.timestamp_ms);
         record.ok_or_else(|| AdminError::conflict(format!("the record at offset {} is malformed", self.offset())))
@@ -99,19 +120,29 @@ impl Seen {
         let Decoded { key, properties, headers } =
             dialect.and_then(|dialect| dialect.decode(&self.delivery)).unwrap_or_default();
         let field = |bytes: &[u8]| Payload::new(bytes, Encoding::Text, FIELD_BYTES_MAX);
-        let header =
-            |name: &[u8], value: Option<&[u8]>| RecordHeader { name: field(name).data, value: value.map(field) };
+        let long = |bytes: &[u8]| Payload::new(bytes, Encoding::Text, value_bytes_max.max(FIELD_BYTES_MAX));
+        let header = |name: &[u8], value: Option<&[u8]>| RecordHeader {
+            name: field(name).data,
+            value: value.map(long),
+            typed: false,
+        };
+        let headers_max = (value_bytes_max / 1024).clamp(HEADERS_MAX, ASKED_HEADERS_MAX);
+        let shared_count = (record.header_count.max(0) as usize).saturating_sub(usize::from(origin > Origin::VERBATIM));
+        let header_count = headers.as_ref().map_or(shared_count, Fields::len);
         let headers = match headers {
             Some(typed) => {
-                let typed = typed.iter().take(HEADERS_MAX);
-                typed.map(|(name, value)| header(name.as_bytes(), Some(text_of(value).as_bytes()))).collect()
+                let row = |(name, value): (&String, &Value)| RecordHeader {
+                    typed: !value.is_string(),
+                    ..header(name.as_bytes(), Some(text_of(value).as_bytes()))
+                };
+                typed.iter().take(headers_max).map(row).collect()
             }
             None => {
                 let reworded = |(name, value): (&[u8], Option<&[u8]>)| {
                     let shown = dialect.zip(value).and_then(|(dialect, value)| dialect.shown_header(name, value));
                     header(name, shown.as_ref().map(String::as_bytes).or(value))
                 };
-                shared_headers(&record, origin).take(HEADERS_MAX).map(reworded).collect()
+                shared_headers(&record, origin).take(headers_max).map(reworded).collect()
             }
         };
         let id = record.headers().find(|(name, _)| *name == ID_HEADER).and_then(|(_, id)| id);
@@ -119,22 +150,21 @@ impl Seen {
             let attributes = event.attributes().iter().take(HEADERS_MAX);
             attributes.map(|one| (one.name.to_string(), field(one.value.as_bytes()).data.into())).collect()
         });
+        let mut dialects = host.message_dialects().iter().map(|dialect| &**dialect);
+        let writer = dialect.or_else(|| dialects.find(|it| origin == Origin::COPIED && it.has_converted(&record)));
         Ok(StoredMessage {
             partition: self.partition,
             offset: self.offset(),
             timestamp_ms: record.timestamp_ms,
-            protocol: dialect.map_or_else(|| host.log_dialect().protocol(), |dialect| dialect.protocol()).to_owned(),
-            key: key.as_ref().map(String::as_bytes).or(record.key).map(field),
+            protocol: writer.map_or_else(|| host.log_dialect().protocol(), |dialect| dialect.protocol()).to_owned(),
+            key: key.as_ref().map(String::as_bytes).or(record.key).map(long),
             id: id.map(|id| field(id).data),
             properties,
             headers,
+            header_count,
             event,
             value: record.value.map(|value| Payload::new(value, Encoding::Text, value_bytes_max)),
-            state: self.status.map(|status| match status.state {
-                RecordState::Ready => MessageState::Ready,
-                RecordState::Leased => MessageState::Delivered,
-                RecordState::Held => MessageState::Held,
-            }),
+            state: self.state(),
             connection_id: self.status.and_then(|status| status.connection).map(|connection| connection.0),
             due_at_ms: self.status.and_then(|status| status.due_ms),
             failures: self.delivery.failures,

@@ -159,7 +159,7 @@ impl Admin {
             skipped += seen.offset().saturating_sub(next);
             next = seen.offset() + 1;
         }
-        Ok((Cursor { stamp: 0, token, spans: vec![Span { partition: 0, from: next, end: next }] }, skipped))
+        Ok((Cursor { stamp: 0, token, spans: vec![Span::new(0, next, next)] }, skipped))
     }
 }
 
@@ -188,7 +188,7 @@ async fn follow(
     }
     let mut cursor = Cursor { spans, ..Cursor::default() };
     let waiting = cursor.remaining();
-    scan.run(&source, &mut cursor.spans, false).await?;
+    scan.run(&source, &mut cursor.spans).await?;
     // A queue's gaps are settled messages, but a topic's gaps are mostly the markers of transactions.
     if previous.is_some() && matches!(source, Source::Queue(_)) {
         skipped += (waiting - cursor.remaining()).saturating_sub(scan.messages.len() as u64);

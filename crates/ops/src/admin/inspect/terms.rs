@@ -9,6 +9,7 @@
 use super::stored::{delivery_of, dialect_of, shared_headers, text_of};
 use crate::admin::dialect::MessageDialect;
 use crate::admin::{AdminError, Result};
+use crate::text::body::unescaped;
 use kernel::api::find::{ID_HEADER, KEYS_HEADER, TermKind};
 use kernel::api::origin::Origin;
 use memchr::memmem::Finder;
@@ -166,7 +167,7 @@ impl Term {
                 let name = path.iter().rfind(|step| step.parse::<usize>().is_err());
                 [plain_run(value), name.map_or(&[], |name| plain_run(name))]
             }
-            Term::Text(text) => [text.needle(), &[]],
+            Term::Text(text) => [str::from_utf8(text.needle()).map_or(&[], plain_run), &[]],
         }
     }
 
@@ -196,7 +197,10 @@ impl Term {
             }
             Term::Text(text) => {
                 let values = shared_headers(record, origin).map(|(_, value)| value);
-                [record.value, record.key].into_iter().chain(values).flatten().any(|part| text.find(part).is_some())
+                [record.value, record.key].into_iter().chain(values).flatten().any(|part| {
+                    let escaped = || memchr::memchr(b'\\', part).and_then(|_| str::from_utf8(part).ok());
+                    text.find(part).or_else(|| text.find(unescaped(escaped()?).as_bytes())).is_some()
+                })
             }
         }
     }

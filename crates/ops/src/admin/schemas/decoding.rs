@@ -28,19 +28,29 @@ const ANSWER_US_MAX: u64 = 2_000_000;
 /// A decoded key is cut at this size.
 const KEY_BYTES_MAX: usize = 4 * 1024;
 
-/// Bytes as their schema reads them, or compressed JSON after inflation.
+/// Bytes as their schema reads them, or compressed text after inflation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Decoded {
-    /// The id of the schema; null for compressed JSON without one.
+    /// The id of the schema; null for compressed text without one.
     pub schema_id: Option<u32>,
-    /// `AVRO`, `PROTOBUF` or `JSON`.
+    /// `AVRO`, `PROTOBUF`, `JSON` or `TEXT`.
     pub format: String,
     /// The value as JSON text, cut like the bytes; null if the bytes do not fit the schema.
     pub json: Option<String>,
+    /// The inflated text of a compressed body that is not JSON, cut like the bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
     /// The text is only the start of the value.
     pub truncated: bool,
     /// The reason why the bytes do not fit the schema.
     pub error: Option<String>,
+}
+
+impl Decoded {
+    /// The decoded value, as JSON or as text.
+    pub fn value(&self) -> Option<&str> {
+        self.json.as_deref().or(self.text.as_deref())
+    }
 }
 
 pub struct Decoder {
@@ -146,17 +156,25 @@ impl Decoder {
         let began_us = self.registry.scope.host.now().mono_us;
         let inflated = (header == VALUE_HEADER).then(|| content_encoding::inflate(record)).flatten();
         let found = match named_schema(record, inflated.as_deref().unwrap_or(bytes), header) {
-            Some((id, payload)) => self.schema(id).await.map(|(id, it)| (Some(id), it.format(), json_of(&it, payload))),
-            None => inflated.and_then(|it| json_text(&it).ok()).map(|json| (None, schemas::Format::Json, Ok(json))),
+            Some((id, payload)) => {
+                self.schema(id).await.map(|(id, it)| (Some(id), Some(it.format()), json_of(&it, payload)))
+            }
+            None => inflated
+                .and_then(|it| String::from_utf8(it).ok())
+                .map(|text| (None, json_text(text.as_bytes()).is_ok().then_some(schemas::Format::Json), Ok(text))),
         };
-        let decoded = found.map(|(schema_id, format, json)| {
-            let (json, error) = json.map_or_else(|why| (None, Some(why)), |json| (Some(json), None));
+        let decoded = found.map(|(schema_id, format, value)| {
+            let (value, error) = value.map_or_else(|why| (None, Some(why)), |value| (Some(value), None));
             let bytes_max = bytes_max.min(ANSWER_BYTES_MAX);
-            let truncated = json.as_ref().is_some_and(|json| json.len() > bytes_max);
-            let json = json.map(|json| json[..json.floor_char_boundary(bytes_max)].to_owned());
-            Decoded { schema_id, format: format.name().to_owned(), json, truncated, error }
+            let truncated = value.as_ref().is_some_and(|value| value.len() > bytes_max);
+            let value = value.map(|value| value[..value.floor_char_boundary(bytes_max)].to_owned());
+            let (format, json, text) = match format {
+                Some(format) => (format.name(), value, None),
+                None => ("TEXT", None, value),
+            };
+            Decoded { schema_id, format: format.to_owned(), json, text, truncated, error }
         });
-        self.answer_bytes += decoded.as_ref().and_then(|decoded| decoded.json.as_ref()).map_or(0, String::len);
+        self.answer_bytes += decoded.as_ref().and_then(Decoded::value).map_or(0, str::len);
         self.spent_us += self.registry.scope.host.now().mono_us - began_us;
         decoded
     }

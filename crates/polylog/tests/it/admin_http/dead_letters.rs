@@ -347,6 +347,9 @@ fn a_forged_header_sends_no_letter_to_a_topic_that_the_operator_has_not_named() 
 
 fn returned_keys(broker: &Broker) -> Vec<Value> {
     each(&broker.ok(r#"POST /v1/search {"topic":"orders","value_bytes_max":1}"#)["messages"], "/key/data")
+        .into_iter()
+        .rev()
+        .collect()
 }
 
 #[test]

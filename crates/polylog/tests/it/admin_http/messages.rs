@@ -14,7 +14,7 @@ use ops::text::body::{Form, forms, show};
 use serde_json::{Value, json};
 
 /// Follows the cursor to the end, and returns every match.
-fn search(broker: &Broker, mut request: Value) -> Vec<Value> {
+pub fn search(broker: &Broker, mut request: Value) -> Vec<Value> {
     let mut all = Vec::new();
     loop {
         let mut found = broker.ok(&format!("POST /v1/search {request}"));
@@ -27,7 +27,7 @@ fn search(broker: &Broker, mut request: Value) -> Vec<Value> {
     }
 }
 
-fn bodies(messages: &[Value]) -> Vec<&str> {
+pub fn bodies(messages: &[Value]) -> Vec<&str> {
     messages.iter().map(|message| message["value"]["data"].as_str().unwrap()).collect()
 }
 
@@ -86,7 +86,11 @@ fn a_queue_shows_each_state_and_connection_in_memory_and_on_disk() {
         until(|| broker.ok("GET /v1/queues/q")["unacknowledged"] == 1);
         let found = search(&broker, json!({ "queue": "q", "limit": 1 }));
         let rows: Value = found.iter().map(|it| json!([it["offset"], it["value"]["data"], it["state"]])).collect();
-        assert_eq!(rows, json!([[0, "low", "ready"], [2, "held", "delivered"], [3, "last", "ready"]]));
+        assert_eq!(rows, json!([[3, "last", "ready"], [2, "held", "delivered"], [0, "low", "ready"]]));
+        assert_eq!(
+            bodies(&search(&broker, json!({ "queue": "q", "state": "ready", "from_offset": 0 }))),
+            ["low", "last"]
+        );
         assert_eq!(found[0]["properties"]["expiration"], "3600000");
         assert_eq!(broker.ok("GET /v1/queues/q/messages/2")["holder"]["protocol"], "amqp");
         assert_eq!(broker.status("guest", "GET /v1/queues/q/messages/1"), 404);
@@ -178,7 +182,7 @@ fn a_search_ends_where_it_began_and_distrusts_its_cursor() {
     assert_eq!((&first["searched"], &first["total"]), (&json!(1), &json!(4)));
     producer.produce("t", &[b"later"]);
     broker.ok(r#"POST /v1/topics/t/trim {"before":{"anchor":"offset","value":2}}"#);
-    assert_eq!(bodies(&search(&broker, json!({ "topic": "t", "limit": 1, "cursor": first["cursor"] }))), ["c", "d"]);
+    assert_eq!(bodies(&search(&broker, json!({ "topic": "t", "limit": 1, "cursor": first["cursor"] }))), ["c"]);
     let status = |request: Value| broker.status("guest", &format!("POST /v1/search {request}"));
     assert_eq!(status(json!({ "topic": "t", "terms": ["a"], "cursor": first["cursor"] })), 400);
     let genuine = model::base64::read_id(first["cursor"].as_str().unwrap()).unwrap();

@@ -16,3 +16,4 @@ mod inspect;
 pub mod management;
 mod messages;
 mod sql_jobs;
+mod viewer;
