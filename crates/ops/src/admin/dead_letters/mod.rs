@@ -39,6 +39,10 @@ const TELLING_WORDS: [&str; 6] = ["dead", "dlq", "dlt", "error", "fail", "park"]
 /// A search leaves out the objects beyond this number or beyond this time, and counts those objects.
 const SEARCHED_MAX: usize = 2_000;
 const SEARCH_US_MAX: u64 = 2_000_000;
+/// Among thousands of objects, the search would spend all that time on each visit. Once it has seen the telling names
+/// and this many objects, it therefore ends after the shorter time.
+const SEARCHED_MIN: usize = 100;
+const SHORT_SEARCH_US_MAX: u64 = 500_000;
 /// A source's counts are estimates beyond this many messages, or beyond this time.
 const SAMPLE_COUNT_MAX: u64 = 1_000;
 const SAMPLE_US_MAX: u64 = 200_000;
@@ -84,7 +88,7 @@ impl Admin {
             let sources = Vec::from_iter(summary(&scope, kind, name).await?);
             return Ok(LetterSources { sources, unsearched_count: 0 });
         }
-        let deadline_us = self.host.now().mono_us + SEARCH_US_MAX;
+        let started_us = self.host.now().mono_us;
         let mut candidates = Candidates::default();
         let ctx = &scope.ctx;
         let offer_queue = |name: &str, ready_count: u64| {
@@ -101,7 +105,7 @@ impl Admin {
             }
         }
         let mut found = LetterSources { sources: Vec::new(), unsearched_count: candidates.count };
-        for (kind, name) in candidates.lists.iter().flatten().take(SEARCHED_MAX) {
+        for (at, (kind, name)) in candidates.lists.iter().flatten().take(SEARCHED_MAX).enumerate() {
             match summary(&scope, *kind, name).await {
                 Ok(source) => found.sources.extend(source),
                 Err(error) if error.kind == ErrorKind::Unavailable => found.unsearched_count += 1,
@@ -109,7 +113,8 @@ impl Admin {
                 Err(_) => {}
             }
             found.unsearched_count -= 1;
-            if self.host.now().mono_us >= deadline_us {
+            let us_max = if at < SEARCHED_MIN || is_telling(name) { SEARCH_US_MAX } else { SHORT_SEARCH_US_MAX };
+            if self.host.now().mono_us >= started_us + us_max {
                 break;
             }
         }
