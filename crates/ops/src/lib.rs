@@ -22,6 +22,7 @@ pub mod admin;
 pub mod advisor;
 pub mod alerts;
 pub mod api;
+pub mod columns;
 pub mod docs;
 pub mod health;
 pub mod histogram;

@@ -3,10 +3,10 @@
 //!
 //! Owns: the query parameters, each with its description and its reader. Must not know: the operations.
 
+use super::lists::STEP_ROWS;
 use crate::pages::Pages;
 use axum::http::Uri;
 use bytes::Bytes;
-use kernel::api::query::QueueMeasure;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::groups::GroupName;
@@ -19,26 +19,16 @@ use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
 use ops::api::Operation;
 use ops::api::operation::Parameter;
+use ops::columns::WHERE;
 use ops::text::query;
 use schemars::json_schema;
 use serde::de::DeserializeOwned;
 use std::str::FromStr;
+use std::sync::Arc;
 
 const LIMIT_DEFAULT: usize = 100;
 const RANGE_MS_DEFAULT: u64 = 15 * 60_000;
 const LIMIT_MAX: usize = 1_000;
-
-const SORTS: [(&str, Sort); 9] = [
-    ("namespace", Sort::Namespace),
-    ("name", Sort::Name),
-    ("messages", Sort::Measure(QueueMeasure::Records)),
-    ("ready", Sort::Measure(QueueMeasure::Ready)),
-    ("unacknowledged", Sort::Measure(QueueMeasure::Unsettled)),
-    ("bytes", Sort::Measure(QueueMeasure::Bytes)),
-    ("consumers", Sort::Measure(QueueMeasure::Consumers)),
-    ("rate", Sort::Rate),
-    ("lag", Sort::Lag),
-];
 
 pub const LIMIT: Parameter = Parameter {
     name: "limit",
@@ -59,22 +49,18 @@ pub const LIST: Group = &[
     Parameter::of::<String>("contains", "Only names that contain this text."),
     Parameter::of::<String>("matches", "Only names that match this regular expression."),
     Parameter::of::<bool>("descending", "Reverses the order."),
+    Parameter::of::<String>("sort", "The column that orders the rows. Every field of a row is a column."),
+    Parameter::of::<Vec<String>>(
+        WHERE,
+        "A condition such as `lag>100`, with `=`, `!=`, `~`, `!~`, `<`, `<=`, `>` or `>=`.",
+    ),
+    Parameter::of::<String>("export", "`csv` or `json`: all matching rows in one answer."),
 ];
-pub const SORT: Group = &[Parameter {
-    name: "sort",
-    schema: |_| sorts(|sort| sort != Sort::Lag),
-    meaning: "The order. `messages` is the sum of `ready` and `unacknowledged`, and `rate` is the sum of both rates.",
-}];
-pub const TOPIC_SORT: Group = &[Parameter {
-    name: "sort",
-    schema: |_| sorts(|sort| matches!(sort, Sort::Namespace | Sort::Name | Sort::Rate)),
-    meaning: "The order. `rate` is the sum of both rates.",
-}];
-pub const GROUP_SORT: Group = &[Parameter {
-    name: "sort",
-    schema: |_| sorts(|sort| matches!(sort, Sort::Namespace | Sort::Name | Sort::Lag)),
-    meaning: "The order.",
-}];
+/// [`LIST`] up to `descending`.
+pub const NAMES: Group = LIST.split_at(5).0;
+/// [`LIST`] from `descending` on, for a list that has its own paging or none.
+pub const COLUMNS: Group = LIST.split_at(4).1;
+pub const READ_TOPIC: Group = &[Parameter::of::<String>("topic", "Only the groups that read this topic.")];
 pub const TOP: Group = &[LIMIT];
 pub const SUBJECT: Group = &[
     Parameter::of::<String>("topic", "The history of this topic."),
@@ -136,18 +122,17 @@ pub const QUEUE: Group = &[Parameter::of::<String>("queue", "Only this queue.")]
 pub const PROTOCOL: Group = &[Parameter::of::<String>("protocol", "Only this protocol.")];
 pub const REASON: Group = &[Parameter::of::<String>("reason", "The text that the client gets.")];
 
-fn sorts(applies: fn(Sort) -> bool) -> schemars::Schema {
-    let names: Vec<&str> = SORTS.iter().filter(|(_, sort)| applies(*sort)).map(|(name, _)| *name).collect();
-    json_schema!({ "type": "string", "enum": names, "default": SORTS[0].0 })
-}
-
+#[derive(Clone)]
 pub struct Call<'a> {
     pub pages: &'a Pages,
-    admin: Option<Admin>,
+    admin: Option<Arc<Admin>>,
     /// The decoded parameters of the path, in their order.
     pub names: Vec<String>,
     parameters: Vec<(&'static str, String)>,
     body: Bytes,
+    /// Only `lists.rs` changes these two fields.
+    sort: Sort,
+    limit_default: usize,
 }
 
 impl<'a> Call<'a> {
@@ -160,7 +145,20 @@ impl<'a> Call<'a> {
                 parameters.extend(query::read(pair, &[known.name]).map_err(AdminError::invalid)?);
             }
         }
-        Ok(Call { pages, admin: None, names: Vec::new(), parameters, body: Bytes::new() })
+        Ok(Call::of_query(pages, parameters))
+    }
+
+    fn of_query(pages: &'a Pages, parameters: Vec<(&'static str, String)>) -> Call<'a> {
+        let sort = Sort::default();
+        Call {
+            pages,
+            admin: None,
+            names: Vec::new(),
+            parameters,
+            body: Bytes::new(),
+            sort,
+            limit_default: LIMIT_DEFAULT,
+        }
     }
 
     pub fn new(pages: &'a Pages, admin: Admin, operation: &Operation, uri: &Uri, body: Bytes) -> Result<Call<'a>> {
@@ -168,17 +166,30 @@ impl<'a> Call<'a> {
         let names = segments.filter(|(template, _)| template.starts_with('{')).map(|(_, name)| query::path_name(name));
         let known: Vec<&str> = operation.query_parameters().map(|parameter| parameter.name).collect();
         let parameters = query::read(uri.query().unwrap_or_default(), &known).map_err(AdminError::invalid)?;
-        Ok(Call { pages, admin: Some(admin), names: names.collect::<Result<_>>()?, parameters, body })
+        let names = names.collect::<Result<_>>()?;
+        Ok(Call { admin: Some(admin.into()), names, body, ..Call::of_query(pages, parameters) })
     }
 
     /// Returns a call that the console makes within the process.
     pub fn of_console(pages: &'a Pages, admin: Admin, request: console::Request) -> Call<'a> {
         let console::Request { names, parameters, body, .. } = request;
-        Call { pages, admin: Some(admin), names, parameters, body: body.to_string().into() }
+        Call { admin: Some(admin.into()), names, body: body.to_string().into(), ..Call::of_query(pages, parameters) }
+    }
+
+    pub(super) fn sorted(&self, sort: Sort) -> Call<'a> {
+        Call { sort, ..self.clone() }
+    }
+
+    /// The same call for one step of a walk over the whole list.
+    pub(super) fn step(&self, after: Option<String>) -> Call<'a> {
+        let mut step = Call { limit_default: STEP_ROWS, ..self.clone() };
+        step.parameters.retain(|(name, _)| !matches!(*name, "limit" | "after" | "descending"));
+        step.parameters.extend(after.map(|cursor| ("after", cursor)));
+        step
     }
 
     pub fn admin(&self) -> Result<&Admin> {
-        self.admin.as_ref().ok_or_else(|| AdminError::forbidden("this operation takes no login"))
+        self.admin.as_deref().ok_or_else(|| AdminError::forbidden("this operation takes no login"))
     }
 
     /// Returns the first parameter of the path.
@@ -221,6 +232,10 @@ impl<'a> Call<'a> {
         self.parameters.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
     }
 
+    pub fn all(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.parameters.iter().filter(move |(known, _)| *known == name).map(|(_, value)| value.as_str())
+    }
+
     pub fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let parse = |text: &str| text.parse().map_err(|_| AdminError::invalid(format!("{name} cannot be {text:?}")));
         self.text(name).map(parse).transpose()
@@ -240,7 +255,7 @@ impl<'a> Call<'a> {
 
     pub fn limit(&self) -> Result<usize> {
         match self.parsed("limit") {
-            Ok(None) => Ok(LIMIT_DEFAULT),
+            Ok(None) => Ok(self.limit_default),
             Ok(Some(limit @ 1..=LIMIT_MAX)) => Ok(limit),
             _ => Err(AdminError::invalid(format!("limit must be between 1 and {LIMIT_MAX}"))),
         }
@@ -253,10 +268,7 @@ impl<'a> Call<'a> {
             (None, Some(regex)) => NameFilter::regex(regex)?,
             (Some(_), Some(_)) => return Err(AdminError::invalid("contains and matches exclude each other")),
         };
-        let Some(&(_, sort)) = SORTS.iter().find(|(name, _)| self.text("sort").is_none_or(|given| given == *name))
-        else {
-            return Err(AdminError::invalid(format!("sort is one of {}", SORTS.map(|(name, _)| name).join(", "))));
-        };
+        let sort = self.sort;
         let after = self.text("after").map(str::to_owned);
         Ok(Query { filter, sort, descending: self.flag("descending")?, after, skip: 0, limit: self.limit()? })
     }

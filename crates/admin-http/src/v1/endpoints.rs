@@ -52,6 +52,7 @@ use ops::admin::schemas::shapes::{DeletedVersions, NewSchema, SchemaAnswer, Sche
 use ops::admin::schemas::shapes::{SchemaDiff, SchemaOutcome, SchemaVersion, SubjectAnswer, SubjectSummary};
 use ops::admin::settings::{NodeSettings, Revisions, SettingsChange, SettingsDiff, SettingsRollback};
 use ops::admin::sql_jobs::{JobAction, Name, SqlWorker};
+use ops::admin::topic_clients::TopicClients;
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::trace::{NewTrace, RunningTrace, RunningTraces, Trace};
 use ops::admin::transactions::Transaction;
@@ -255,11 +256,14 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.end_alert_silence(call.name()).await;
 
     /// Lists topics.
-    topics: GET "/v1/topics", Manage, [NAMESPACE, LIST, TOPIC_SORT] -> Page<TopicSummary> =
+    topics: GET "/v1/topics", Manage, [NAMESPACE, LIST] -> Page<TopicSummary> =
         call.admin()?.topics(call.namespace(), &call.query()?).await;
     /// Describes a topic with one page of its partitions.
     topic: GET "/v1/topics/{name}", Manage, [NAMESPACE, PARTITIONS] -> TopicAnswer =
         call.admin()?.topic(call.namespace(), call.name(), call.parsed("after")?, call.limit()?).await;
+    /// Names the clients that have written or read a topic in the last 15 minutes, and its MQTT subscribers.
+    topic_clients: GET "/v1/topics/{name}/clients", Manage, [NAMESPACE, COLUMNS] -> TopicClients =
+        call.admin()?.topic_clients(call.namespace(), call.name()).await;
     /// Creates a topic, or answers 409 if the topic exists.
     create_topic: PUT "/v1/topics/{name}", Manage, [NAMESPACE] (change: TopicChange) =
         call.admin()?.create_topic(call.namespace(), call.name(), change).await;
@@ -339,8 +343,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         -> SchemaConfig = call.admin()?.change_schema_config(call.namespace(), call.text("subject"), change).await;
 
     /// Lists consumer groups.
-    groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, LIST, GROUP_SORT] -> Page<GroupSummary> =
-        call.admin()?.groups(call.namespace(), call.text("protocol"), &call.query()?).await;
+    groups: GET "/v1/groups", Manage, [NAMESPACE, PROTOCOL, READ_TOPIC, LIST] -> Page<GroupSummary> =
+        call.admin()?.groups_reading(call.namespace(), call.text("protocol"), call.text("topic"), &call.query()?).await;
     /// Describes a group with its members, committed offsets, lag, leases and dead letters.
     group: GET "/v1/groups/{id}", Manage, [NAMESPACE, PROTOCOL] -> GroupAnswer =
         call.admin()?.group(call.namespace(), call.group()).await;
@@ -357,7 +361,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.resend(call.namespace(), call.group(), resend).await;
 
     /// Finds the queues and topics with waiting dead letters, and counts the letters by reason.
-    letter_sources: GET "/v1/dead-letters", Manage, [NAMESPACE, SOURCE] -> LetterSources =
+    letter_sources: GET "/v1/dead-letters", Manage, [NAMESPACE, SOURCE, COLUMNS] -> LetterSources =
         call.admin()?.letter_sources(call.namespace(), call.text("queue"), call.text("topic")).await;
     /// Lists the waiting dead letters of one queue or topic.
     dead_letters: GET "/v1/dead-letters/letters", Manage, [NAMESPACE, SOURCE, LETTERS] -> DeadLetters = {
@@ -378,7 +382,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.start_job(call.namespace(), JobKind::Move, job).await
     };
     /// Lists the jobs that redrive, discard or move messages.
-    jobs: GET "/v1/jobs", Manage, [NAMESPACE] -> Jobs = call.admin()?.jobs(call.namespace()).await;
+    jobs: GET "/v1/jobs", Manage, [NAMESPACE, COLUMNS] -> Jobs = call.admin()?.jobs(call.namespace()).await;
     /// Describes a job with its results.
     job: GET "/v1/jobs/{id}", Connect, [NAMESPACE] -> Job = call.admin()?.job(call.namespace(), call.name()).await;
     /// Stops a job, or answers 409 if the job has ended.
@@ -553,7 +557,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         loss = call.admin()?.transaction_loss(call.namespace(), call.name()).await;
 
     /// Lists queues and streams.
-    queues: GET "/v1/queues", Manage, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =
+    queues: GET "/v1/queues", Manage, [ANY_NAMESPACE, LIST] -> Page<Queue> =
         call.admin()?.queues(call.any_namespace(), &call.query()?).await;
     /// Describes a queue or a stream.
     queue: GET "/v1/queues/{name}", Manage, [NAMESPACE] -> Queue =
@@ -634,14 +638,15 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     trace: GET "/v1/trace", Manage, [NAMESPACE, STEPS, TRACED] -> Trace =
         call.admin()?.trace(call.traced()?, call.parsed("offset")?, call.limit()?).await;
     /// Lists the running traces of queues and connections.
-    traces: GET "/v1/traces", Manage, [ANY_NAMESPACE] -> RunningTraces = call.admin()?.traces(call.any_namespace());
+    traces: GET "/v1/traces", Manage, [ANY_NAMESPACE, COLUMNS] -> RunningTraces =
+        call.admin()?.traces(call.any_namespace());
     /// Traces a queue or a connection for up to an hour.
     start_trace: POST "/v1/traces", Manage, [NAMESPACE, TRACED] (new: NewTrace) -> RunningTrace =
         call.admin()?.start_trace(call.traced()?, new).await;
     /// Ends the trace of a queue or a connection.
     stop_trace: DELETE "/v1/traces", Manage, [NAMESPACE, TRACED] = call.admin()?.stop_trace(call.traced()?).await;
     /// Lists the audit log of the whole cluster, newest entry first.
-    audit: GET "/v1/audit", Administer, [ANY_NAMESPACE, USER, PROTOCOL, AUDIT] -> AuditLog =
+    audit: GET "/v1/audit", Administer, [ANY_NAMESPACE, USER, PROTOCOL, AUDIT, COLUMNS] -> AuditLog =
         call.admin()?.audit_log(&call.audit()?).await;
 
     /// Describes the calling user.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Lists exchanges in the field `routes`.
-    routes: GET "/v1/routes", Manage, [ANY_NAMESPACE, LIST] -> Value = {
+    routes: GET "/v1/routes", Manage, [ANY_NAMESPACE, NAMES] -> Value = {
         let Page { total, matched, rows, next_after, .. } =
             call.admin()?.exchanges(call.any_namespace(), &call.query()?).await?;
         Ok(json!({ "total": total, "matched": matched, "routes": rows, "next_after": next_after }))

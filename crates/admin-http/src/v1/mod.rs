@@ -9,6 +9,7 @@
 pub mod call;
 mod endpoints;
 mod former_paths;
+pub mod lists;
 mod records;
 mod schemas;
 pub mod table;

@@ -8,6 +8,8 @@
 //! A row that can delete or skip messages ends with `, loss = count;`. The command line and the console then show that
 //! count and ask, without any code of their own. A test demands a `loss` of every change that it does not know as safe.
 //!
+//! A row with the parameters `COLUMNS` is a list that filters, sorts and exports by every column. `LIST` includes them.
+//!
 //! Must not know: which endpoints exist.
 
 use super::call::Call;
@@ -70,6 +72,14 @@ macro_rules! endpoints {
         $handler.map(|()| axum::response::IntoResponse::into_response(axum::http::StatusCode::NO_CONTENT))
     };
     (@respond $handler:expr, $answer:ty) => { $handler.map(<$answer as $crate::v1::table::Answer>::respond) };
+    (@run $call:ident [LIST $($group:ident)*] $($rest:tt)+) => { endpoints!(@run $call [COLUMNS] $($rest)+) };
+    (@run $call:ident [COLUMNS $($group:ident)*] $handler:expr, $answer:ty) => {
+        $crate::v1::lists::answer::<$answer>($call, |$call| Box::pin(async move { $handler })).await
+    };
+    (@run $call:ident [$other:ident $($group:ident)*] $($rest:tt)+) => {
+        endpoints!(@run $call [$($group)*] $($rest)+)
+    };
+    (@run $call:ident [] $($rest:tt)+) => { endpoints!(@respond $($rest)+) };
     (@has) => { false };
     (@has $loss:expr) => { true };
     (@loss $call:ident) => { None };
@@ -96,7 +106,7 @@ macro_rules! endpoints {
                 // Some handlers do not read the call.
                 let _ = $call;
                 $(let $body: $request = $call.body()?;)?
-                endpoints!(@respond $handler $(, $answer)?)
+                endpoints!(@run $call [$($group)*] $handler $(, $answer)?)
             }),
         }),+]
     };

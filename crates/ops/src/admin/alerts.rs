@@ -4,7 +4,7 @@
 //! Owns: the shapes, the bounds, and the rights check of each alert. Must not know: how an alert fires or leaves.
 //! Invariant: no answer, error or log line holds a channel's address or a secret that the caller gave.
 
-use super::listing::{Key, Row, Selector};
+use super::listing::{Computed, Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use crate::alerts::store::{self, Channel, Deliveries, Stored};
 use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, Assignment, ChannelKind, ObjectKind};
@@ -122,18 +122,23 @@ pub struct NewAlertSilence {
 
 impl Row for Alert {
     const PLURAL: &'static str = "alerts";
+    const KEY: &'static [&'static str] = &["state", "severity", "id"];
+    const COMPUTED: &'static [Computed<Self>] = &[("status", |it| serde_json::json!([it.state, it.severity]))];
 }
 
 impl Row for AlertRule {
     const PLURAL: &'static str = "alert_rules";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 impl Row for AlertChannel {
     const PLURAL: &'static str = "alert_channels";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 impl Row for AlertSilence {
     const PLURAL: &'static str = "alert_silences";
+    const KEY: &'static [&'static str] = &["id"];
 }
 
 impl Admin {

@@ -4,6 +4,7 @@
 //! Owns: the shape of an entry, which is also its stored form, and the filters.
 //! Must not know: where entries come from (`kernel::telemetry::refusal`), or how the node stores them.
 
+use super::listing::Row;
 use super::own_records::Wanted;
 use super::{Admin, AdminError, Result, Right};
 use kernel::api::system;
@@ -48,6 +49,12 @@ pub struct AuditEntry {
     pub count: u64,
     /// The time of the first of these events, in milliseconds since 1970.
     pub first_at_ms: u64,
+}
+
+impl Row for AuditEntry {
+    const PLURAL: &'static str = "entries";
+    const KEY: &'static [&'static str] =
+        &["-at_ms", "node", "kind", "user", "address", "namespace", "object", "action"];
 }
 
 /// One page of the audit log.

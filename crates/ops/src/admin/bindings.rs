@@ -89,6 +89,7 @@ pub struct Destinations {
 
 impl Row for Binding {
     const PLURAL: &'static str = "bindings";
+    const KEY: &'static [&'static str] = &["namespace", "source", "destination", "id"];
 }
 
 /// Narrows a search to the bindings with these ends.

@@ -49,10 +49,12 @@ pub struct ShardMove {
 
 impl Row for ClusterNode {
     const PLURAL: &'static str = "nodes";
+    const KEY: &'static [&'static str] = &["id"];
 }
 
 impl Row for ClusterShard {
     const PLURAL: &'static str = "shards";
+    const KEY: &'static [&'static str] = &["id"];
 }
 
 impl ClusterNode {

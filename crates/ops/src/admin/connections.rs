@@ -6,7 +6,7 @@
 //!
 //! Owns: these rules. Must not know: how a protocol reports or closes a connection.
 
-use super::listing::{self, Key, Part, PartQuery, Row, Selector};
+use super::listing::{self, Computed, Key, Part, PartQuery, Row, Selector};
 use super::peer_requests::{Answers, PeerRequest};
 use super::{Admin, AdminError, ErrorKind, Fields, Page, Query, Result, Right, Scope, queues};
 use contract::view::ConnectionView;
@@ -16,6 +16,7 @@ use model::{ConnectionId, NamespaceId, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -171,13 +172,52 @@ pub struct ConsumerClient {
     pub peer: Address,
 }
 
+/// Whether the node holds a client back.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectionState {
+    Open,
+    Throttled,
+    Blocked,
+}
+
+impl Connection {
+    pub fn state(&self) -> ConnectionState {
+        match (self.blocked, &self.throttled_by) {
+            (true, _) => ConnectionState::Blocked,
+            (false, Some(_)) => ConnectionState::Throttled,
+            (false, None) => ConnectionState::Open,
+        }
+    }
+
+    /// The client's own name, or else its address.
+    pub fn title(&self) -> String {
+        if self.client_name.is_empty() { self.peer.to_string() } else { self.client_name.clone() }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Address { host, port } = self;
+        if host.contains(':') { write!(out, "[{host}]:{port}") } else { write!(out, "{host}:{port}") }
+    }
+}
+
 impl Row for Connection {
     const PLURAL: &'static str = "connections";
+    const KEY: &'static [&'static str] = &["id", "node"];
+    const COMPUTED: &'static [Computed<Self>] = &[
+        ("rate", |it| (it.in_rate + it.out_rate).into()),
+        ("client", |it| it.title().into()),
+        ("address", |it| it.peer.to_string().into()),
+        ("state", |it| serde_json::json!(it.state())),
+    ];
     const ASKS_NODES: bool = true;
 }
 
 impl Row for Consumer {
     const PLURAL: &'static str = "consumers";
+    const KEY: &'static [&'static str] = &["namespace", "queue", "tag", "client.connection_id", "client.channel"];
     const ASKS_NODES: bool = true;
 }
 

@@ -118,6 +118,9 @@ pub trait KeyDialect: Send + Sync {
     /// The head declares this queue and its bindings for a client.
     fn owns_queue(&self, name: &str) -> bool;
 
+    /// The protocol and the name of the client behind one of the head's own queues.
+    fn subscriber<'a>(&self, queue: &'a str) -> [&'a str; 2];
+
     /// The keys of this exchange are the head's names.
     fn owns_exchange(&self, name: &str) -> bool;
 

@@ -66,6 +66,7 @@ pub struct NewExchange {
 
 impl Row for Exchange {
     const PLURAL: &'static str = "exchanges";
+    const KEY: &'static [&'static str] = &["namespace", "name"];
 }
 
 impl Admin {

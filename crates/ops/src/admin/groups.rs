@@ -8,14 +8,14 @@
 
 use super::dialect::{Commits, Committed, GroupDialect};
 use super::error::optional;
-use super::listing::{Key, Row, Selector, Sort};
+use super::listing::{Computed, Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, markers, topics};
 use crate::advisor::lag_cause::LagCause;
 use crate::history::{self, Age, GroupSample, Kind, Progress};
 use kernel::api::lease::LedgerStats;
 use kernel::api::reply::Described;
 use kernel::auth::Principal;
-use kernel::catalog::Placement;
+use kernel::catalog::{Placement, Topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -219,6 +219,11 @@ impl GroupSummary {
 
 impl Row for GroupSummary {
     const PLURAL: &'static str = "groups";
+    const KEY: &'static [&'static str] = &["group_id", "protocol"];
+    const COMPUTED: &'static [Computed<Self>] =
+        &[("name", |it| it.group_id.as_str().into()), ("kind", |it| [&*it.protocol, &it.group_type].into())];
+    const INDEXED: &'static [(&'static str, Sort)] =
+        &[("namespace", Sort::Namespace), ("name", Sort::Name), ("lag", Sort::Lag)];
 }
 
 /// The lag of all groups of a namespace.
@@ -267,10 +272,24 @@ impl Commit {
 
 impl Admin {
     pub async fn groups(&self, namespace: &str, protocol: Option<&str>, query: &Query) -> Result<Page<GroupSummary>> {
+        self.groups_reading(namespace, protocol, None, query).await
+    }
+
+    /// Lists the groups that read `topic`, or all groups. A row's lag covers all topics of its group.
+    pub async fn groups_reading(
+        &self,
+        namespace: &str,
+        protocol: Option<&str>,
+        topic: Option<&str>,
+        query: &Query,
+    ) -> Result<Page<GroupSummary>> {
         let scope = self.enter(namespace)?;
         let usual = self.host.log_dialect().protocol();
         let mut selector = Selector::new(query)?;
         let mut groups = visible_groups(&scope, protocol).await?;
+        if let Some(name) = topic {
+            groups = readers(&scope, &groups, &*topics::find(&scope, name)?).await?;
+        }
         let is_counted =
             query.sort == Sort::Lag && (groups.len() <= COUNTED_ORDER_GROUPS_MAX || !sees_all_topics(&scope));
         if is_counted {
@@ -367,6 +386,31 @@ pub(crate) async fn visible_groups(scope: &Scope, protocol: Option<&str>) -> Res
         groups.extend(dialect.groups(scope).await?);
     }
     Ok(groups)
+}
+
+/// Keeps the groups that have a commit in the topic, and the groups without any commit whose members hold the topic.
+async fn readers(scope: &Scope, groups: &[GroupSummary], topic: &Topic) -> Result<Vec<GroupSummary>> {
+    // Unchecked: the caller may describe these groups and this topic, and learns of no other commit.
+    let system = scope.acting_as(Principal::System);
+    let holds_topic = |group: GroupAnswer| group.members.iter().any(|it| it.assigned.contains_key(&*topic.name));
+    let mut readers = Vec::new();
+    for dialect in scope.host.group_dialects() {
+        let own: Vec<_> = groups.iter().filter(|group| group.protocol == dialect.protocol()).collect();
+        for chunk in own.chunks(LAG_GROUPS_MAX) {
+            let ids: Vec<&str> = chunk.iter().map(|group| group.group_id.as_str()).collect();
+            for (&group, commits) in chunk.iter().zip(dialect.commits(&system, &ids).await?) {
+                let commits = optional(commits)?.unwrap_or_default();
+                let reads = match commits.is_empty() && group.member_count > 0 {
+                    true => optional(dialect.group(scope, &group.group_id).await)?.is_some_and(holds_topic),
+                    false => commits.iter().any(|commit| commit.topic == topic.id),
+                };
+                if reads {
+                    readers.push(group.clone());
+                }
+            }
+        }
+    }
+    Ok(readers)
 }
 
 /// A sampled lag covers all topics, so only such a caller may learn of the sample.

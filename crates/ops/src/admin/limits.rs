@@ -49,6 +49,7 @@ pub struct Quota {
 
 impl Row for Quota {
     const PLURAL: &'static str = "quotas";
+    const KEY: &'static [&'static str] = &["user", "client_id", "namespace", "address"];
     const ASKS_NODES: bool = true;
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Filtering, sorting and paging, the same for every list.
+//! Paging by names and indexed figures, the same for every list. Other columns need whole rows (`crate::columns`).
 //!
 //! An operation offers the key of each object to a [`Selector`], in any order. The selector keeps only the keys that
 //! can still reach the page. The operation then builds rows for the survivors.
@@ -13,7 +13,7 @@ use kernel::auth::Pattern;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
@@ -120,10 +120,19 @@ impl<T> Page<T> {
     }
 }
 
-/// A shape that appears in lists.
-pub trait Row: JsonSchema + Serialize {
+/// The name of a column that is no field, and the function that computes its cell.
+pub type Computed<T> = (&'static str, fn(&T) -> Value);
+
+/// A shape that appears in lists. Each field is a column.
+pub trait Row: JsonSchema + Serialize + Sized + 'static {
     /// The field of a page that holds the rows, in lower-case ASCII.
     const PLURAL: &'static str;
+    /// The columns that tell the rows apart, or a cursor would skip rows. They also order the rows that tie, and `-`
+    /// before a name reverses that column. A list without pages needs no key, and then keeps its own order.
+    const KEY: &'static [&'static str];
+    const COMPUTED: &'static [Computed<Self>] = &[];
+    /// The orders in which the operation can select a page without building all rows.
+    const INDEXED: &'static [(&'static str, Sort)] = &[];
     /// Each node gives a part of the list, so a page has the field `missing_nodes`.
     const ASKS_NODES: bool = false;
 }

@@ -73,6 +73,7 @@ mod scope;
 pub mod settings;
 pub mod sql_jobs;
 pub mod table_folders;
+pub mod topic_clients;
 pub mod topics;
 pub mod trace;
 pub mod transactions;

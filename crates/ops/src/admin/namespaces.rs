@@ -70,6 +70,7 @@ pub struct NamespaceChange {
 
 impl Row for Namespace {
     const PLURAL: &'static str = "namespaces";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 fn row(scope: Scope) -> Namespace {

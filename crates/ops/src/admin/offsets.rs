@@ -36,6 +36,8 @@ pub enum Anchor {
     Offset,
     /// The first record at or after `value` milliseconds since 1970, else the end. A time in the future is refused.
     Time,
+    /// Behind the record that the group reads next in one partition. Refused unless its commit is still `value`.
+    Skip,
 }
 
 /// A position in each chosen partition. One before the start becomes the start, and one behind the end is refused.
@@ -170,9 +172,19 @@ impl Admin {
             }
             for partition in chosen(&topic, partitions) {
                 let current = commits.get(&(topic.name.clone(), partition)).map(|commit| commit.offset);
-                let planned = plan(&scope, &topic, partition, &reset.to, |_| current).await?;
+                let to = match reset.to.anchor {
+                    Anchor::Skip if moves.is_empty() => {
+                        let Some(commit) = current.filter(|commit| Some(*commit as i64) == reset.to.value) else {
+                            let now = current.map_or("no commit".to_owned(), |commit| format!("the commit {commit}"));
+                            return Err(AdminError::conflict(format!("the group now has {now} in {name}-{partition}")));
+                        };
+                        self.behind_next_record(&scope, &topic, partition, commit).await?
+                    }
+                    _ => reset.to.clone(),
+                };
+                let planned = plan(&scope, &topic, partition, &to, |_| current).await?;
                 offsets.push((topic.clone(), partition, planned.to_offset));
-                moves.push(planned);
+                moves.push(if reset.to.anchor == Anchor::Skip { Move { records: 1, ..planned } } else { planned });
             }
         }
         if reset.dry_run != Some(true) {
@@ -188,6 +200,16 @@ impl Admin {
             );
         }
         Ok(Moves { moves })
+    }
+
+    /// A commit may point at a transaction's marker, or at an offset that compaction has removed. Adding 1 to such a
+    /// commit would leave the bad record in the group's way.
+    async fn behind_next_record(&self, scope: &Scope, topic: &Topic, partition: u32, commit: u64) -> Result<Position> {
+        let from = commit.max(bounds(scope, topics::placement(topic, partition)?).await?.start);
+        let next = self.records(&scope.name, &topic.name, partition, Some(from), 1).await?.records.pop();
+        let next =
+            next.ok_or_else(|| AdminError::conflict(format!("no record waits in {}-{partition}", topic.name)))?;
+        Ok(Position { anchor: Anchor::Offset, value: Some(next.offset as i64 + 1) })
     }
 }
 
@@ -219,6 +241,7 @@ async fn plan(
         Anchor::End => (bounds.end, value),
         Anchor::Current => (from_offset.ok_or_else(no_commit)?, value),
         Anchor::Offset => (0, value),
+        Anchor::Skip => return Err(AdminError::invalid("a skip needs a group and exactly one partition")),
         Anchor::Time => (offset_at(scope, placement, value).await?.unwrap_or(bounds.end), 0),
     };
     let to_offset = base.saturating_add_signed(distance).clamp(bounds.start, bounds.end);

@@ -88,10 +88,12 @@ pub struct NewKeyPermission {
 
 impl Row for Permission {
     const PLURAL: &'static str = "permissions";
+    const KEY: &'static [&'static str] = &["namespace", "user"];
 }
 
 impl Row for KeyPermission {
     const PLURAL: &'static str = "key_permissions";
+    const KEY: &'static [&'static str] = &["namespace", "user", "exchange"];
 }
 
 /// Returns the grants of one namespace, of one user, of both, or all grants.

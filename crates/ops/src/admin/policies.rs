@@ -105,6 +105,7 @@ impl NewPolicy {
 
 impl Row for Policy {
     const PLURAL: &'static str = "policies";
+    const KEY: &'static [&'static str] = &["namespace", "name"];
 }
 
 impl Admin {

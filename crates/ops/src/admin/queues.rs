@@ -5,13 +5,13 @@
 
 use super::dialect::QueueChange;
 use super::error::optional;
-use super::listing::{Key, Row, Selector, Sort};
+use super::listing::{Computed, Key, Row, Selector, Sort};
 use super::policies::AppliedPolicies;
 use super::scope::report;
 use super::topics::{TopicSummary, by_reason, summaries};
 use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope, scope};
 use crate::history::Kind;
-use kernel::api::query::{Flow, QueueQuery, QueueStats};
+use kernel::api::query::{Flow, QueueMeasure, QueueQuery, QueueStats};
 use kernel::api::queue::{Alter, Lifetime};
 use kernel::catalog::Topic;
 use kernel::ledger::queue::Depth;
@@ -137,8 +137,50 @@ pub struct NewQueue {
     pub arguments: Option<Fields>,
 }
 
+/// Whether anybody takes a queue's messages.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueActivity {
+    Stream,
+    Consumed,
+    Leased,
+    Idle,
+    #[serde(rename = "no consumer")]
+    NoConsumer,
+}
+
+impl Queue {
+    pub fn state(&self) -> QueueActivity {
+        match (self.consumers, self.ready) {
+            _ if self.r#type == "stream" => QueueActivity::Stream,
+            // A client that polls is no consumer, but takes messages all the same.
+            _ if self.out_rate > 0.0 => QueueActivity::Consumed,
+            (Some(0), _) if self.leased > 0 => QueueActivity::Leased,
+            (Some(0), 0) => QueueActivity::Idle,
+            (Some(0), _) => QueueActivity::NoConsumer,
+            _ => QueueActivity::Consumed,
+        }
+    }
+}
+
 impl Row for Queue {
     const PLURAL: &'static str = "queues";
+    const KEY: &'static [&'static str] = &["namespace", "name", "type"];
+    const COMPUTED: &'static [Computed<Self>] = &[
+        ("rate", |it| (it.in_rate + it.out_rate).into()),
+        ("messages", |it| (it.ready + it.unacknowledged).into()),
+        ("state", |it| serde_json::json!(it.state())),
+    ];
+    const INDEXED: &'static [(&'static str, Sort)] = &[
+        ("namespace", Sort::Namespace),
+        ("name", Sort::Name),
+        ("rate", Sort::Rate),
+        ("messages", Sort::Measure(QueueMeasure::Records)),
+        ("ready", Sort::Measure(QueueMeasure::Ready)),
+        ("unacknowledged", Sort::Measure(QueueMeasure::Unsettled)),
+        ("bytes", Sort::Measure(QueueMeasure::Bytes)),
+        ("consumers", Sort::Measure(QueueMeasure::Consumers)),
+    ];
 }
 
 impl From<Flow> for Traffic {

@@ -5,7 +5,7 @@
 //! Must not know: how the kernel evaluates a rule.
 
 use super::dialect::KeyDialect;
-use super::listing::{Key, Row, Selector};
+use super::listing::{Computed, Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope};
 use kernel::auth::entries::Grant;
 use kernel::auth::registry::{Change, Changed};
@@ -70,6 +70,23 @@ pub struct NewRule {
 
 impl Row for Rule {
     const PLURAL: &'static str = "rules";
+    const KEY: &'static [&'static str] = &[
+        "namespace",
+        "user",
+        "resource",
+        "name",
+        "prefix",
+        "action",
+        "effect",
+        "keys",
+        "source",
+        "stored",
+        "not_expressible",
+    ];
+    const COMPUTED: &'static [Computed<Self>] = &[
+        ("pattern", |it| it.pattern().into()),
+        ("conditions", |it| it.keys.iter().chain(&it.source).cloned().collect()),
+    ];
 }
 
 impl Admin {
@@ -119,6 +136,12 @@ impl Admin {
 }
 
 impl Rule {
+    /// The names that the rule covers. A final `*` stands for a prefix.
+    pub fn pattern(&self) -> String {
+        let exact = self.not_expressible.clone().or(self.name.clone());
+        exact.unwrap_or_else(|| format!("{}*", self.prefix.as_deref().unwrap_or_default()))
+    }
+
     pub(super) fn show(namespace: &str, rule: &auth::Rule) -> Rule {
         let [name, prefix, keys] = match &rule.names {
             Names::Any => [None; 3],

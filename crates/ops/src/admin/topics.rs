@@ -4,7 +4,7 @@
 //! Owns: the operations on topics. Must not know: the names and the meaning of topic settings.
 
 use super::dialect::SettingChanges;
-use super::listing::{Key, Row, Selector, Sort};
+use super::listing::{Computed, Key, Row, Selector, Sort};
 use super::{Admin, AdminError, Page, Query, Result, Scope, scope};
 use crate::history::Kind;
 use crate::text::units;
@@ -166,6 +166,11 @@ pub struct TopicChange {
 
 impl Row for TopicSummary {
     const PLURAL: &'static str = "topics";
+    const KEY: &'static [&'static str] = &["name"];
+    const COMPUTED: &'static [Computed<Self>] =
+        &[("rate", |it| (it.in_rate + it.out_rate).into()), ("bytes", |it| it.stored_bytes.into())];
+    const INDEXED: &'static [(&'static str, Sort)] =
+        &[("namespace", Sort::Namespace), ("name", Sort::Name), ("rate", Sort::Rate)];
 }
 
 impl Admin {

@@ -6,6 +6,7 @@
 //!
 //! A running trace is a setting of its namespace, so the trace reaches every node and survives a restart.
 
+use super::listing::Row;
 use super::own_records::Wanted;
 use super::{Admin, AdminError, Result, Right, Scope, queues, registry, topics};
 use kernel::api::system;
@@ -53,7 +54,7 @@ pub struct StoredSpan {
 }
 
 /// The client behind a step. All fields are null for a step of the broker itself.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct TraceActor {
     /// The client's protocol.
     pub protocol: Option<String>,
@@ -130,6 +131,11 @@ pub struct RunningTrace {
     pub connection: Option<u64>,
     /// The end, in milliseconds since 1970.
     pub until_ms: u64,
+}
+
+impl Row for RunningTrace {
+    const PLURAL: &'static str = "traces";
+    const KEY: &'static [&'static str] = &[];
 }
 
 /// The running traces.
@@ -338,7 +344,7 @@ impl Admin {
         Ok((steps.into_iter().skip(surplus).map(timed).collect(), (is_complete || is_exhausted) && surplus == 0))
     }
 
-    async fn gaps(&self, since_ms: u64) -> Result<Vec<TraceGap>> {
+    pub(super) async fn gaps(&self, since_ms: u64) -> Result<Vec<TraceGap>> {
         let mut gaps: Vec<TraceGap> = Vec::new();
         let collect = |gap: TraceGap| {
             let later = gaps.iter().rposition(|later| later.node == gap.node);
@@ -356,7 +362,7 @@ impl Admin {
     }
 
     /// Applies the rules of the lists of connections and groups.
-    fn hide_foreign(&self, scope: &Scope, sees_all: bool, by: &mut TraceActor) {
+    pub(super) fn hide_foreign(&self, scope: &Scope, sees_all: bool, by: &mut TraceActor) {
         by.group.take_if(|group| !scope.ctx.allows_group(group, Action::Describe));
         if !sees_all && by.user.as_deref() != Some(&*self.user) {
             (by.user, by.client, by.address, by.connection) = (None, None, None, None);

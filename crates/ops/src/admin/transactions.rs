@@ -39,6 +39,7 @@ pub struct Transaction {
 
 impl Row for Transaction {
     const PLURAL: &'static str = "transactions";
+    const KEY: &'static [&'static str] = &["namespace", "transactional_id"];
 }
 
 impl Admin {

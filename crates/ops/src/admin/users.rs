@@ -5,7 +5,7 @@
 //! Invariant: no shape carries a credential. Only [`Admin::credentials`] reveals stored hashes.
 
 use super::limits::{Limited, Limits};
-use super::listing::{Key, Row, Selector};
+use super::listing::{Computed, Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::Access;
@@ -46,6 +46,8 @@ pub struct UserChange {
 
 impl Row for User {
     const PLURAL: &'static str = "users";
+    const KEY: &'static [&'static str] = &["name"];
+    const COMPUTED: &'static [Computed<Self>] = &[("key_count", |it| it.keys.len().into())];
 }
 
 /// The proof that a user shows at login.

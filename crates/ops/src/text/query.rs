@@ -19,7 +19,7 @@ pub fn read(query: &str, names: &[&'static str]) -> Result<Vec<(&'static str, St
         let Some(known) = known else {
             return Err(format!("unknown parameter {name:?}; supported: {}", names.join(", ")));
         };
-        if found.iter().any(|(name, _)| name == known) {
+        if *known != crate::columns::WHERE && found.iter().any(|(name, _)| name == known) {
             return Err(format!("{known} is given twice"));
         }
         let value = percent::decoded(&value.replace('+', " "));

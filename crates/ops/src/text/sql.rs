@@ -31,6 +31,12 @@ pub fn csv_line(cells: impl Iterator<Item = Option<String>>) -> String {
     cells.map(field).collect::<Vec<_>>().join(",") + "\n"
 }
 
+/// Keeps a spreadsheet from running a name or a payload as a formula.
+pub fn inert(text: String) -> String {
+    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']) && text.parse::<f64>().is_err();
+    if is_formula { format!("'{text}") } else { text }
+}
+
 /// Writes a name so that a statement means exactly this name.
 pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))

@@ -82,10 +82,12 @@ pub struct NewMqttCommandTopic {
 
 impl Row for MqttRecording {
     const PLURAL: &'static str = "recordings";
+    const KEY: &'static [&'static str] = &["topic", "filter"];
 }
 
 impl Row for MqttCommandTopic {
     const PLURAL: &'static str = "command_topics";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 pub async fn recordings(admin: &Admin, namespace: &str, query: &Query) -> Result<Page<MqttRecording>> {

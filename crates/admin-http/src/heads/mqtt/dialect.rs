@@ -29,6 +29,10 @@ impl KeyDialect for MqttDialect {
         topic::is_queue(name)
     }
 
+    fn subscriber<'a>(&self, queue: &'a str) -> [&'a str; 2] {
+        ["mqtt", queue.strip_prefix(&*topic::session_queue("")).unwrap_or(queue)]
+    }
+
     fn owns_exchange(&self, name: &str) -> bool {
         [topic::EXCHANGE, topic::DOLLAR_EXCHANGE].contains(&name)
     }

@@ -7,6 +7,7 @@
 //! Invariant: a cursor names only a row that the caller has seen.
 
 use crate::v1::call::{Call, LIMIT};
+use crate::v1::lists::List;
 use head_mqtt::inspect::{self, Answer, Inquiry, Position, RowPage};
 use kernel::{Command, Reply};
 use model::base64;
@@ -73,6 +74,14 @@ pub async fn page<T: Answer>(
 impl<T> Rows<T> {
     pub fn map<U>(self, build: impl FnMut(T) -> U) -> Rows<U> {
         Rows { rows: self.rows.into_iter().map(build).collect(), next_after: self.next_after }
+    }
+}
+
+impl<T: Row> List for Rows<T> {
+    type Row = T;
+
+    fn rows(&mut self) -> &mut Vec<T> {
+        &mut self.rows
     }
 }
 

@@ -12,7 +12,7 @@ pub(super) mod totals;
 
 use crate::host::dialects::Dialect;
 use crate::plug::Plug;
-use crate::v1::call::{LIST, NAMESPACE};
+use crate::v1::call::{COLUMNS, LIST, NAMESPACE};
 use crate::v1::table::{Endpoint, endpoints};
 use conversions::{MqttCommandTopic, MqttRecording, MqttRecordingName, NewMqttCommandTopic, NewMqttRecording};
 use lists::{PAGE, Rows};
@@ -62,7 +62,7 @@ const ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Counts the MQTT sessions, subscriptions and retained messages of a namespace.
     mqtt_totals: GET "/v1/mqtt/totals", Monitor, [NAMESPACE] -> MqttTotals = totals::get(call).await;
     /// Lists the sessions of connected and absent MQTT clients, on all nodes.
-    mqtt_sessions: GET "/v1/mqtt/sessions", Manage, [NAMESPACE, PAGE, SESSIONS] -> Rows<MqttSession> =
+    mqtt_sessions: GET "/v1/mqtt/sessions", Manage, [NAMESPACE, PAGE, COLUMNS, SESSIONS] -> Rows<MqttSession> =
         sessions::list(call).await;
     /// Describes an MQTT session.
     mqtt_session: GET "/v1/mqtt/sessions/{client_id}", Manage, [NAMESPACE] -> MqttSession = sessions::get(call).await;
@@ -70,12 +70,13 @@ const ENDPOINTS: &[Endpoint] = endpoints! { |call|
     end_mqtt_session: DELETE "/v1/mqtt/sessions/{client_id}", Manage, [NAMESPACE] = sessions::end(call).await,
         loss = sessions::loss(call).await;
     /// Lists the subscriptions of MQTT sessions.
-    mqtt_subscriptions: GET "/v1/mqtt/subscriptions", Manage, [NAMESPACE, PAGE, SUBSCRIPTIONS]
+    mqtt_subscriptions: GET "/v1/mqtt/subscriptions", Manage, [NAMESPACE, PAGE, COLUMNS, SUBSCRIPTIONS]
         -> Rows<MqttSubscription> = sessions::subscriptions(call).await;
     /// Lists the shared subscriptions of MQTT with their backlogs.
-    mqtt_shares: GET "/v1/mqtt/shares", Manage, [NAMESPACE, PAGE] -> Rows<MqttShare> = sessions::shares(call).await;
+    mqtt_shares: GET "/v1/mqtt/shares", Manage, [NAMESPACE, PAGE, COLUMNS] -> Rows<MqttShare> =
+        sessions::shares(call).await;
     /// Lists the retained MQTT messages that the user may read.
-    mqtt_retained: GET "/v1/mqtt/retained", Manage, [NAMESPACE, PAGE, FILTER] -> Rows<MqttRetainedMessage> =
+    mqtt_retained: GET "/v1/mqtt/retained", Manage, [NAMESPACE, PAGE, COLUMNS, FILTER] -> Rows<MqttRetainedMessage> =
         retained::list(call).await;
     /// Deletes the retained MQTT messages that match a filter, as far as the user may write their topics.
     delete_mqtt_retained: DELETE "/v1/mqtt/retained", Manage, [NAMESPACE, FILTER] -> MqttRetainedDeleted =

@@ -42,6 +42,7 @@ pub struct MqttRetainedDeleted {
 
 impl Row for MqttRetainedMessage {
     const PLURAL: &'static str = "retained";
+    const KEY: &'static [&'static str] = &["topic"];
 }
 
 pub async fn list(call: &Call<'_>) -> Result<Rows<MqttRetainedMessage>> {

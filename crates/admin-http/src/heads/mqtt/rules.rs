@@ -44,6 +44,7 @@ pub struct NewMqttRule {
 
 impl Row for MqttRule {
     const PLURAL: &'static str = "mqtt_rules";
+    const KEY: &'static [&'static str] = &["user", "filter", "action", "effect", "source"];
 }
 
 impl NewMqttRule {

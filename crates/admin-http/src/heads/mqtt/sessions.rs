@@ -117,14 +117,17 @@ pub struct MqttShare {
 
 impl Row for MqttSession {
     const PLURAL: &'static str = "sessions";
+    const KEY: &'static [&'static str] = &["client_id"];
 }
 
 impl Row for MqttSubscription {
     const PLURAL: &'static str = "subscriptions";
+    const KEY: &'static [&'static str] = &["client_id", "filter"];
 }
 
 impl Row for MqttShare {
     const PLURAL: &'static str = "shares";
+    const KEY: &'static [&'static str] = &["filter"];
 }
 
 pub async fn list(call: &Call<'_>) -> Result<Rows<MqttSession>> {

@@ -3,6 +3,7 @@
 //!
 //! Invariant: a stored job contains [`Job`], so a new field of that shape needs a default.
 
+use crate::admin::listing::Row;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -65,6 +66,16 @@ pub struct DeadLetter {
     pub redrives: u32,
     /// The start of the body as text.
     pub excerpt: String,
+}
+
+impl Row for Job {
+    const PLURAL: &'static str = "jobs";
+    const KEY: &'static [&'static str] = &[];
+}
+
+impl Row for LetterSource {
+    const PLURAL: &'static str = "sources";
+    const KEY: &'static [&'static str] = &[];
 }
 
 impl DeadLetter {

@@ -91,6 +91,7 @@ pub struct InboundWebhook {
 
 impl Row for InboundWebhook {
     const PLURAL: &'static str = "inbound_webhooks";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 impl WebhookProvider {

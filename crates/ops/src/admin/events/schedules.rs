@@ -72,6 +72,7 @@ pub struct Schedule {
 
 impl Row for Schedule {
     const PLURAL: &'static str = "schedules";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 impl From<ScheduleStatus> for Schedule {

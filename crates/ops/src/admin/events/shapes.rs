@@ -412,10 +412,12 @@ pub struct WebhookTest {
 
 impl Row for Trigger {
     const PLURAL: &'static str = "triggers";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 impl Row for Webhook {
     const PLURAL: &'static str = "webhooks";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 impl WebhookAttempt {

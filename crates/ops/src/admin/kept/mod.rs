@@ -70,6 +70,7 @@ pub struct RestoredTopic {
 
 impl Row for KeptTopic {
     const PLURAL: &'static str = "kept_topics";
+    const KEY: &'static [&'static str] = &["name", "id"];
 }
 
 struct Found {

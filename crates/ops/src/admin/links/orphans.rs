@@ -49,6 +49,7 @@ pub enum OrphanKind {
 
 impl Row for OrphanSet {
     const PLURAL: &'static str = "orphans";
+    const KEY: &'static [&'static str] = &["id"];
 }
 
 /// Deletes orphans for good.

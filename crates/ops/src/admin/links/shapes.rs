@@ -230,6 +230,7 @@ pub struct Link {
 
 impl Row for Link {
     const PLURAL: &'static str = "links";
+    const KEY: &'static [&'static str] = &["namespace", "name"];
 }
 
 /// The kind of an incident.

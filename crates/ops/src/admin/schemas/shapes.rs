@@ -25,6 +25,7 @@ pub struct SubjectSummary {
 
 impl Row for SubjectSummary {
     const PLURAL: &'static str = "subjects";
+    const KEY: &'static [&'static str] = &["name"];
 }
 
 /// One version of a subject.

@@ -33,6 +33,7 @@ const INPUTS_MAX: usize = 64;
 
 impl Row for Object {
     const PLURAL: &'static str = "objects";
+    const KEY: &'static [&'static str] = &["name", "id"];
 }
 
 /// A change of a job that keeps its definition.

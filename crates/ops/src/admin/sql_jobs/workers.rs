@@ -48,6 +48,7 @@ pub struct SqlWorker {
 
 impl Row for SqlWorker {
     const PLURAL: &'static str = "workers";
+    const KEY: &'static [&'static str] = &["name", "user"];
 }
 
 impl Admin {

@@ -9,6 +9,7 @@
 
 use super::request::Answer;
 use crate::answer;
+use crate::v1::lists::STEP_ROWS;
 use axum::http::header;
 use axum::response::IntoResponse;
 use kernel::api::query::QueueMeasure;
@@ -16,14 +17,11 @@ use ops::admin::listing::{Key, NameFilter, Selector, Sort};
 use ops::admin::{AdminError, Page, Query, Result};
 use ops::text::query;
 use serde_json::{Map, Value};
-use std::cmp::Ordering;
 use std::future::ready;
 use std::time::Duration;
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
-/// A walk fetches or skips this many rows at a time. Each step scans all names, so a smaller step costs time.
-const STEP_ROWS: usize = 20_000;
 
 /// The query parameters of one request.
 pub struct Listing(Vec<(String, String)>);
@@ -110,15 +108,18 @@ impl Listing {
         fetch: impl Fn(Query) -> F,
         row: impl Fn(&T) -> Value,
     ) -> Result<Page<String>> {
-        let mut kept: Vec<(Option<Value>, String)> = Vec::new();
+        let mut kept: Vec<(Value, String)> = Vec::new();
         loop {
             let Page { total, matched, rows, next_after, missing_nodes } = fetch(query.clone()).await?;
             for object in rows {
                 let row = row(&object);
-                kept.push((column.and_then(|column| at(&row, column)).cloned(), self.project(row).to_string()));
+                kept.push((
+                    column.and_then(|column| at(&row, column)).cloned().unwrap_or_default(),
+                    self.project(row).to_string(),
+                ));
             }
             kept.sort_by(|(one, _), (other, _)| {
-                let order = compare(one.as_ref(), other.as_ref());
+                let order = ops::columns::compare(one, other);
                 if query.descending { order.reverse() } else { order }
             });
             kept.truncate(count);
@@ -186,16 +187,6 @@ fn raw_json(text: String) -> Answer {
 /// Looks up a dotted column, such as `message_stats.publish`.
 fn at<'a>(row: &'a Value, column: &str) -> Option<&'a Value> {
     column.split('.').try_fold(row, |value, name| value.get(name))
-}
-
-fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
-    match (one, other) {
-        (Some(Value::Number(one)), Some(Value::Number(other))) => {
-            one.as_f64().partial_cmp(&other.as_f64()).unwrap_or(Ordering::Equal)
-        }
-        (Some(Value::String(one)), Some(Value::String(other))) => one.cmp(other),
-        (one, other) => one.map(Value::to_string).cmp(&other.map(Value::to_string)),
-    }
 }
 
 fn only(row: &Value, columns: &[&str]) -> Value {
