@@ -39,6 +39,7 @@ pub use commands::settings::SettingsCommand;
 pub use commands::{Command, OVERVIEW, ready};
 pub use parent::Parent;
 pub use remote::contexts::parse_arguments;
+pub use terminal::list::with_list_flags;
 pub use terminal::output::{Column, Output, Progress, Table, plain};
 
 use std::net::{Ipv4Addr, SocketAddr};

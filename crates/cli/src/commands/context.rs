@@ -5,7 +5,6 @@
 //! commands print `{"done": [name]}`.
 
 use crate::outcome::CommandError;
-use crate::remote::api::table;
 use crate::remote::contexts::{Context, Contexts};
 use crate::remote::http::Address;
 use crate::remote::kafka::split_server;
@@ -148,5 +147,5 @@ fn list(file: &Contexts, format: &Format) -> Result<(), CommandError> {
         (Column::Text("SERVER"), "server"),
         (Column::Text("TOKEN"), "has_token"),
     ];
-    Output::new(format.json).document_or_texts(&json!({ "contexts": rows }), std::iter::once(table(&rows, &columns)))
+    crate::terminal::list::print(Output::new(format.json), json!({ "contexts": rows }), &rows, &columns)
 }

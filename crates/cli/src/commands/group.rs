@@ -35,6 +35,9 @@ pub struct List {
     /// List only groups in these states, such as stable,empty
     #[arg(long, value_name = "STATES", value_delimiter = ',')]
     state: Vec<String>,
+    /// List only the groups that read this topic
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
     #[command(flatten)]
     protocol: Protocol,
     #[command(flatten)]
@@ -95,6 +98,9 @@ struct Target {
     /// Move forward by this many records, or back if negative
     #[arg(long, value_name = "RECORDS", allow_hyphen_values = true)]
     shift_by: Option<i64>,
+    /// Skip one record of one partition, whose committed offset this is
+    #[arg(long, value_name = "OFFSET")]
+    skip_record: Option<i64>,
 }
 
 #[derive(Args, Debug)]
@@ -150,14 +156,23 @@ impl List {
         // `PreparingRebalance` and `preparing-rebalance` name the same state.
         let normal = |state: &String| state.replace(['-', '_', ' '], "").to_ascii_lowercase();
         let wanted: Vec<String> = self.state.iter().map(normal).collect();
-        let mut groups: Vec<GroupSummary> = api.rows("groups", &self.protocol.parameter())?;
+        let topic = self.topic.as_ref().map(|topic| format!("&topic={}", encoded(topic))).unwrap_or_default();
+        let mut groups: Vec<GroupSummary> = api.rows("groups", &(self.protocol.parameter() + &topic))?;
         groups.retain(|group| wanted.is_empty() || wanted.contains(&normal(&group.state)));
         let mut rows = Vec::new();
-        for GroupSummary { group_id, group_type, state, protocol_type, .. } in groups {
-            rows.push(json!({ "group": group_id, "state": state, "type": group_type, "protocol_type": protocol_type }));
+        for GroupSummary { group_id, group_type, state, protocol_type, member_count, lag, .. } in groups {
+            rows.push(json!({
+                "group": group_id, "state": state, "type": group_type, "protocol_type": protocol_type,
+                "members": member_count, "lag": lag,
+            }));
         }
-        let columns =
-            [(Column::Text("GROUP"), "group"), (Column::Text("STATE"), "state"), (Column::Text("TYPE"), "type")];
+        let columns = [
+            (Column::Text("GROUP"), "group"),
+            (Column::Text("STATE"), "state"),
+            (Column::Text("TYPE"), "type"),
+            (Column::Number("MEMBERS"), "members"),
+            (Column::Number("LAG"), "lag"),
+        ];
         api.print(&json!({ "groups": rows }), &rows, &columns)
     }
 }
@@ -236,6 +251,7 @@ impl Target {
             Target { by_duration: Some(age), .. } => {
                 (Anchor::Time, now_ms() - read_duration_ms(age).map_err(CommandError::usage)?)
             }
+            Target { skip_record: Some(commit), .. } => (Anchor::Skip, *commit),
             Target { shift_by, .. } => (Anchor::Current, shift_by.unwrap_or(0)),
         };
         Ok(Position { anchor, value: Some(value) })

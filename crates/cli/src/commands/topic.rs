@@ -212,7 +212,9 @@ impl List {
     fn run(&self) -> Result<(), CommandError> {
         let (api, node) = self.node.connect()?;
         let mut rows = Vec::new();
-        for TopicSummary { name, topic_id, partition_count, ack, .. } in api.rows("topics", "")? {
+        for TopicSummary { name, topic_id, partition_count, ack, records, stored_bytes, .. } in
+            api.rows("topics", "")?
+        {
             rows.push(json!({
                 "name": name,
                 "id": topic_id,
@@ -220,6 +222,8 @@ impl List {
                 "replication_factor": node.replication_factor.unwrap_or(1),
                 "internal": false,
                 "ack": ack,
+                "records": records,
+                "size_bytes": stored_bytes,
             }));
         }
         let columns = [
@@ -227,8 +231,12 @@ impl List {
             (Column::Number("PARTITIONS"), "partitions"),
             (Column::Number("REPLICAS"), "replication_factor"),
             (Column::Text("ACK"), "ack"),
+            (Column::Number("RECORDS"), "records"),
+            (Column::Number("SIZE"), "size"),
         ];
-        api.print(&json!({ "topics": rows }), &rows, &columns)
+        let document = json!({ "topics": rows });
+        rows.iter_mut().for_each(|row| row["size"] = row["size_bytes"].as_u64().map(bytes).into());
+        api.print(&document, &rows, &columns)
     }
 }
 

@@ -11,7 +11,7 @@ use super::security::{Credentials, Security};
 use super::{HEADING, read_timeout};
 use crate::outcome::{CommandError, NOT_FOUND, UNREACHABLE};
 use crate::terminal::output::{Column, Output, Table, plain};
-use crate::terminal::prompt;
+use crate::terminal::{list, prompt};
 use clap::Args;
 use ops::admin::loss::Loss;
 use ops::api::shapes::{Identity, ListenerShape};
@@ -335,11 +335,11 @@ impl Api {
 
     /// Prints `document` as JSON, or else `rows` as a table. An incomplete document gets the field `missing_nodes`.
     pub fn print(&self, document: &Value, rows: &[Value], columns: &[Shown]) -> Result<(), CommandError> {
-        let mut document = std::borrow::Cow::Borrowed(document);
+        let mut document = document.clone();
         if document.is_object() && !self.missing_nodes.borrow().is_empty() {
-            document.to_mut()["missing_nodes"] = json!(*self.missing_nodes.borrow());
+            document["missing_nodes"] = json!(*self.missing_nodes.borrow());
         }
-        Output::new(self.json).document_or_texts(&document, std::iter::once_with(|| table(rows, columns)))
+        list::print(Output::new(self.json), document, rows, columns)
     }
 
     /// Reports a finished change.

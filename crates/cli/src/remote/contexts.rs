@@ -113,6 +113,9 @@ pub fn parse_arguments(command: fn() -> Command) -> Result<ArgMatches, CommandEr
         crate::terminal::prompt::set_confirmed();
     }
     let takes = |id: &str| declared.get_arguments().any(|argument| argument.get_id() == id);
+    if takes("conditions") {
+        crate::terminal::list::remember_flags(verb)?;
+    }
     if !takes("context") {
         return Ok(matches);
     }

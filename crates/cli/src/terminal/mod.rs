@@ -3,5 +3,6 @@
 
 pub mod interrupt;
 pub mod lines;
+pub mod list;
 pub mod output;
 pub mod prompt;

@@ -30,7 +30,9 @@ pub fn command() -> Command {
         overview(&rows())
     );
     let command = Arguments::command().override_usage(USAGE).override_help(help).max_term_width(COLUMNS_MAX);
-    command.mut_subcommands(|inner| if is_of_cli(inner.get_name()) { cli::help::with_footer(inner) } else { inner })
+    command.mut_subcommands(|inner| {
+        if is_of_cli(inner.get_name()) { cli::help::with_footer(cli::with_list_flags(inner)) } else { inner }
+    })
 }
 
 /// Writes `polylog.1` into `folder`, and a page such as `polylog-topic-create.1` for each command.

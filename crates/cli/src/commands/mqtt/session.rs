@@ -89,15 +89,13 @@ impl List {
         let filters = [("connected", connected), ("user", user.as_deref()), ("contains", contains.as_deref())];
         let mut sessions: Vec<Value> = place.api.rows("mqtt/sessions", &parameters(place, &filters))?;
         sessions.sort_by(|one, other| one["client_id"].as_str().cmp(&other["client_id"].as_str()));
-        if place.api.json {
-            return Output::new(true).document(&json!({ "sessions": sessions }));
-        }
+        let document = json!({ "sessions": sessions });
         for session in &mut sessions {
             session["state"] = state(session).into();
             session["for"] = duration(session).into();
             session["dropped"] = Some(dropped(session)).filter(|text| !text.is_empty()).into();
         }
-        place.api.print(&Value::Null, &sessions, COLUMNS)
+        place.api.print(&document, &sessions, COLUMNS)
     }
 }
 

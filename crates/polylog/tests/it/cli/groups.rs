@@ -30,7 +30,7 @@ fn a_group_goes_on_where_it_stopped() {
         let lines: String = (0..4).map(|number| format!("{partition}{number}\n")).collect();
         cli.run_with(&format!("produce t --partition {partition}"), &lines).ok();
     }
-    assert_eq!(cli.run("group list").ok(), "GROUP  STATE  TYPE\n");
+    assert_eq!(cli.run("group list").ok(), "GROUP  STATE  TYPE  MEMBERS  LAG\n");
     let consume = |arguments: &str| {
         let mut lines: Vec<String> =
             cli.run(&format!("consume t --group g {arguments}")).ok().lines().map(str::to_owned).collect();
@@ -74,10 +74,15 @@ fn a_group_goes_on_where_it_stopped() {
     cli.run("group delete beyond --yes").ok();
     assert_eq!(cli.run("consume t --group late --from latest").ok(), "later\n");
 
-    assert_eq!(cli.run("group list").ok(), "GROUP  STATE  TYPE\ng      Empty  classic\nlate   Empty  classic\n");
+    assert_eq!(
+        cli.run("group list").ok(),
+        "GROUP  STATE  TYPE     MEMBERS  LAG\n\
+         g      Empty  classic        0    1\nlate   Empty  classic        0    0\n"
+    );
     assert_eq!(
         cli.run("group list --json --state Empty").json()["groups"][1],
-        json!({"group": "late", "state": "Empty", "type": "classic", "protocol_type": "consumer"})
+        json!({"group": "late", "state": "Empty", "type": "classic", "protocol_type": "consumer",
+               "members": 0, "lag": 0})
     );
     assert_eq!(cli.run("group list --state stable,dead --json").json(), json!({"groups": []}));
     let missing = cli.run("group describe latr");

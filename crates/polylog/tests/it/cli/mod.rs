@@ -7,6 +7,7 @@ mod definitions;
 mod demo;
 mod groups;
 mod help;
+mod lists;
 mod losses;
 mod messages;
 mod migrate;

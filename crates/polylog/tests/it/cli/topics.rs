@@ -35,17 +35,18 @@ fn topics_are_made_listed_described_and_deleted() {
     let wrong = cli.run("topic create other --config retention.md=1");
     assert!(wrong.code == 1 && wrong.err.contains("Unknown topic config name: retention.md"), "{}", wrong.err);
 
-    let listed = "TOPIC     PARTITIONS  REPLICAS  ACK\n\
-                  good               1         1  synced\n\
-                  orders             3         1  synced\n\
-                  payments           1         1  synced\n\
-                  refunds            1         1  synced\n";
+    let listed = "TOPIC     PARTITIONS  REPLICAS  ACK     RECORDS  SIZE\n\
+                  good               1         1  synced        0   0 B\n\
+                  orders             3         1  synced        0   0 B\n\
+                  payments           1         1  synced        0   0 B\n\
+                  refunds            1         1  synced        0   0 B\n";
     assert_eq!(cli.run("topic list").ok(), listed);
     let list = cli.run("topic list --json").json();
     let orders = &list["topics"][1];
     assert_eq!(
         *orders,
         json!({"name": "orders", "id": orders["id"], "partitions": 3, "replication_factor": 1, "internal": false,
+               "records": 0, "size_bytes": 0,
                "ack": "synced"})
     );
 

@@ -143,7 +143,8 @@ fn a_group_with_a_member_appears_in_lists_and_metrics_and_refuses_changes() {
     json(&node, "group reset g --protocol kafka --topic t --to-latest --execute");
     assert_eq!(
         run(&node, "group list").unwrap(),
-        "GROUP  STATE   TYPE\ng      Empty   classic\ng      Stable  rocketmq\n"
+        "GROUP  STATE   TYPE      MEMBERS  LAG\n\
+         g      Empty   classic         0    0\ng      Stable  rocketmq        1    2\n"
     );
     assert!(run(&node, "group describe g").unwrap_err().contains("name the protocol"));
     let group = &json(&node, "group describe g --protocol rocketmq")["groups"][0];
