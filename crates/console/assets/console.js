@@ -15,15 +15,16 @@ function make(tag, className, text = '') {
   return Object.assign(document.createElement(tag), { className, textContent: text });
 }
 
-// Browsers offer the clipboard only to HTTPS and localhost.
-function offerCopy(root) {
+// Shows the buttons that need the script. Browsers offer the clipboard only to HTTPS and localhost.
+function offerButtons(root) {
   for (const button of all('.copy', root)) button.hidden = !navigator.clipboard;
+  for (const button of all('#select-all', root)) button.hidden = false;
 }
 
 async function load(address, options) {
   const answer = await fetch(address, { signal: AbortSignal.timeout(60000), ...options });
   const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-  offerCopy(page);
+  offerButtons(page);
   return { answer, page };
 }
 
@@ -39,7 +40,7 @@ function debounced(work) {
 // Refresh. A region keeps its contents while somebody works in the region.
 function isInUse(region) {
   const selection = getSelection();
-  return $(':focus-visible, details[open], .plot:hover, :active', region)
+  return $(':focus-visible, details[open], .plot:hover, :active, input:checked', region)
     || (!selection.isCollapsed && selection.containsNode(region, true));
 }
 
@@ -69,7 +70,7 @@ function showForm(form) {
   dialog.setAttribute('aria-labelledby', 'action-title');
   dialog.replaceChildren(form);
   if (!dialog.open) dialog.showModal();
-  const empty = all('.field > [name]', form).find(field => !field.value);
+  const empty = all('.field > [name], .amount > input', form).find(field => !field.value);
   ($('[aria-invalid]', form) ?? empty ?? $('.buttons > *', form)).focus();
 }
 
@@ -81,11 +82,31 @@ function send(form, step) {
   return load(form.getAttribute('action'), { method: 'POST', body });
 }
 
-on('click', 'a[data-dialog]', async (link, event) => {
+async function openForm(address) {
+  const form = await load(address).then(({ page }) => $('#action', page), () => null);
+  if (form) showForm(form); else location.assign(address);
+}
+
+on('click', 'a[data-dialog]', (link, event) => {
   if (event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  const form = await load(link.href).then(({ page }) => $('#action', page), () => null);
-  if (form) showForm(form); else location.assign(link.href);
+  openForm(link.href);
+});
+
+// The selected rows of a list share one form.
+function countSelected() {
+  $('#selection output').value = all('[form=selection]:checked').length;
+}
+
+on('change', '[form=selection]', countSelected);
+on('click', '#select-all', () => {
+  for (const box of all('[form=selection]')) box.checked = true;
+  countSelected();
+});
+
+on('submit', '#selection', (form, event) => {
+  event.preventDefault();
+  openForm(`${new URL(event.submitter.formAction).pathname}?${new URLSearchParams(new FormData(form))}`);
 });
 
 on('click', 'dialog [data-close]', (link, event) => {
@@ -284,7 +305,7 @@ on('pointermove', '.plot', (hovered, event) => {
   }
 });
 
-offerCopy(document);
+offerButtons(document);
 if ($('[data-live]')) setTimeout(refresh, REFRESH_MS);
 if ($('.toast')) {
   const address = new URL(location);

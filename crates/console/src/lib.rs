@@ -8,6 +8,7 @@
 //! | files | own |
 //! |---|---|
 //! | `view.rs`, `fields.rs`, `words.rs` | one visit: its calls, its addresses, and its language |
+//! | `list.rs` | the filters, the order and the export of a page's list |
 //! | `pages/` | one file for each noun |
 //! | `actions/` | every change as a row of data, and the one form that presents such a row |
 //! | `parts/` | the frame, tables, charts, and the display of names and numbers |
@@ -25,6 +26,7 @@ mod words;
 
 mod actions;
 mod fields;
+mod list;
 mod pages;
 mod parts;
 mod view;
@@ -39,12 +41,16 @@ use ops::admin::{ErrorKind, Result};
 use view::View;
 
 /// Shows a page, or runs the action of a submitted form. The caller has verified the login and the form's token.
-pub async fn serve(visit: Visit<'_>) -> Outcome {
-    let (view, entered) = View::open(visit).await;
+pub async fn serve(mut visit: Visit<'_>) -> Outcome {
+    visit.form = visit.form.map(actions::with_units);
+    let (mut view, entered) = View::open(visit).await;
     let answered = match entered {
         Ok(()) => answer(&view).await,
         Err(error) => Err(error),
     };
+    if let Some(download) = view.export.take() {
+        return download;
+    }
     answered.unwrap_or_else(|error| {
         let title = match error.kind {
             ErrorKind::NotFound => view.t(("Not found", "未找到")),

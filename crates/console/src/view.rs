@@ -16,13 +16,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// Every address of the console starts with this path.
 pub const ROOT: &str = "/console";
 pub const DEFAULT_NAMESPACE: &str = "/";
-/// A list shows this many rows, and links to the next rows.
-const PAGE_ROWS: usize = 50;
 
 /// One call of an operation of `/v1`.
 #[derive(Clone, Debug)]
@@ -42,6 +40,9 @@ pub trait Backend: Sync {
     fn allows(&self, operation: &str) -> bool;
 
     fn call(&self, request: Request) -> Pending<'_, Result<Value>>;
+
+    /// Like [`Backend::call`], for an answer that goes to the viewer as a file.
+    fn download(&self, request: Request) -> Pending<'_, Result<Vec<u8>>>;
 
     /// Counts the messages that the request would delete or skip, and changes nothing.
     fn loss(&self, request: Request) -> Pending<'_, Result<Loss>>;
@@ -85,6 +86,8 @@ pub struct View<'a> {
     missing_nodes: Mutex<BTreeSet<u64>>,
     /// The first alerts that fire without a silence, the urgent ones first.
     pub alerts: Vec<Alert>,
+    /// The file that replaces the page, once the page's list has found `export` in the address.
+    pub export: OnceLock<Outcome>,
 }
 
 impl<'a> Deref for View<'a> {
@@ -98,14 +101,21 @@ impl<'a> Deref for View<'a> {
 /// One page of a list.
 pub struct List<T> {
     pub rows: Vec<T>,
+    /// The same rows as JSON, from which a filter suggests values.
+    pub cells: Vec<Value>,
+    /// The other fields of the answer.
+    pub rest: Value,
     /// The number of objects before the filter, if the operation counts objects.
     pub total: Option<u64>,
+    pub matched: Option<u64>,
     pub next_after: Option<String>,
+    /// The reason why a filter or the order was refused. The list then keeps its form, so that a typo can be mended.
+    pub refusal: Option<String>,
 }
 
 /// A call in the making.
 pub struct Ask<'a> {
-    view: &'a View<'a>,
+    pub view: &'a View<'a>,
     pub request: Request,
 }
 
@@ -119,6 +129,7 @@ impl<'a> View<'a> {
             alerts: Vec::new(),
             clusters: Vec::new(),
             missing_nodes: Mutex::default(),
+            export: OnceLock::new(),
         };
         view.clusters = view.ask("cluster_links").rows().await.unwrap_or_default();
         let alerts = view.ask("alerts").rows::<Alert>().await;
@@ -182,7 +193,7 @@ impl<'a> View<'a> {
     /// The fields of this page's address, without the named fields and without the notice of a finished action.
     pub fn fields_without(&self, names: &[&str]) -> Vec<(&str, &str)> {
         let fields = self.query.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        fields.filter(|(name, _)| *name != "done" && !names.contains(name)).collect()
+        fields.filter(|(name, _)| !matches!(*name, "done" | "export") && !names.contains(name)).collect()
     }
 
     /// This page's address with other values. A list starts again at its first row, unless `after` is given.
@@ -227,25 +238,26 @@ impl Ask<'_> {
         Ok(answer)
     }
 
+    /// The rows of all pages, for a list whose length the broker bounds.
+    pub async fn all_rows<T: DeserializeOwned>(self) -> Result<Vec<T>> {
+        self.with("export", "json").rows().await
+    }
+
     pub async fn list<T: DeserializeOwned>(self) -> Result<List<T>> {
         let mut page = self.call().await?;
         // Each list names its rows after its noun.
         let mut fields = page.as_object_mut().into_iter().flatten();
         let rows = fields.find(|(name, value)| value.is_array() && *name != "missing_nodes").map(|(_, rows)| rows);
-        let rows = parse(rows.ok_or_else(AdminError::wrong_reply)?.take())?;
-        Ok(List { rows, total: page["total"].as_u64(), next_after: page["next_after"].as_str().map(str::to_owned) })
+        let cells = rows.and_then(Value::as_array_mut).map(std::mem::take).ok_or_else(AdminError::wrong_reply)?;
+        let rows = parse(cells.clone().into())?;
+        let [total, matched] = ["total", "matched"].map(|name| page[name].as_u64());
+        let next_after = page["next_after"].as_str().map(str::to_owned);
+        Ok(List { rows, cells, rest: page, total, matched, next_after, refusal: None })
     }
 
     /// The first rows of a list: 100, unless the call has a `limit`.
     pub async fn rows<T: DeserializeOwned>(self) -> Result<Vec<T>> {
         Ok(self.list().await?.rows)
-    }
-
-    /// The rows that the page's address selects with its filter, order and cursor.
-    pub async fn page<T: DeserializeOwned>(self) -> Result<List<T>> {
-        let is_sorted = !self.view.query.get("sort").is_empty();
-        let ask = self.passing("q", "contains").passing("after", "after").passing("sort", "sort");
-        ask.with("descending", is_sorted).with("limit", PAGE_ROWS).list().await
     }
 }
 

@@ -52,6 +52,10 @@ impl Backend for Endpoints<'_> {
     }
 
     fn call(&self, request: Request) -> Pending<'_, Result<Value>> {
+        Box::pin(async move { crate::body::parse(&self.download(request).await?) })
+    }
+
+    fn download(&self, request: Request) -> Pending<'_, Result<Vec<u8>>> {
         Box::pin(async move {
             let id = request.operation;
             let (endpoint, right) = self.find(id).ok_or_else(|| AdminError::not_found("operation", id))?;
@@ -59,7 +63,7 @@ impl Backend for Endpoints<'_> {
             admin.require(right)?;
             let answer = (endpoint.run)(&Call::of_console(self.pages, admin, request)).await?;
             let body = axum::body::to_bytes(answer.into_body(), usize::MAX).await;
-            crate::body::parse(&body.map_err(|_| AdminError::wrong_reply())?)
+            body.map(Vec::from).map_err(|_| AdminError::wrong_reply())
         })
     }
 }

@@ -2,6 +2,7 @@
 //! The actions on users, permissions, rules, namespaces, policies and quotas.
 
 use super::input::{Input, quoted, typed};
+use super::options;
 use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use serde_json::{Value, json};
 
@@ -98,6 +99,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-user",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("Deletes the user with all permissions and secrets.", "删除该用户及其全部权限和密钥。"),
         risk: Risk::DestroysData,
@@ -131,6 +133,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "clear-permission",
+        takes_several: true,
         title: ("Withdraw", "收回"),
         effect: (
             "Withdraws the user's permission in this namespace. Rules stay.",
@@ -261,6 +264,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-namespace",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: (
             "Deletes the namespace with all its topics, queues and messages, for good.",
@@ -283,8 +287,10 @@ pub static ACTIONS: &[Action] = &[
             NAME,
             Field::text("pattern", ("Pattern of names", "名称模式")).required().example("^logs\\."),
             Field::new("target", ("Applies to", "适用对象"), Control::Choice(&TARGETS)),
-            Field::text("priority", ("Priority", "优先级")).example("0"),
-            Field::new("settings", ("Settings", "配置"), Control::Lines).required().example("max-length=1000"),
+            Field::number("priority", ("Priority", "优先级")).example("0"),
+            Field::new("settings", ("Other settings", "其他配置"), Control::Options(options::POLICY))
+                .required()
+                .example("max-age=7D"),
         ],
         operation: "set_policy",
         parameters: &["operator"],
@@ -305,6 +311,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-policy",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("The matching objects lose the policy's settings.", "匹配的对象将不再使用该策略的配置。"),
         risk: Risk::Disrupts,
@@ -326,13 +333,10 @@ pub static ACTIONS: &[Action] = &[
             Field::text("client_id", ("Client id", "客户端 ID")),
             Field::text("namespace", ("Namespace", "命名空间")),
             Field::text("address", ("IP address", "IP 地址")),
-            Field::new("limits", ("Limits", "限额"), Control::Lines)
-                .required()
-                .example("in_bytes_per_s=1MiB\nconnections_max=50")
-                .hint((
-                    "One MEASURE=NUMBER on each line. An empty value lifts a limit. burst=5 lets rates rise fivefold.",
-                    "每行一个“指标=数值”，值留空则取消限额。burst=5 表示速率最多可突发到 5 倍。",
-                )),
+            Field::new("limits", ("Limits", "限额"), Control::Options(options::QUOTA)).required().hint((
+                "To lift a limit, open this form in its row, and empty its field.",
+                "要取消限额，请在其所在行打开此表单并清空该项。",
+            )),
         ],
         operation: "change_quota",
         names: &[],
@@ -347,7 +351,7 @@ pub static ACTIONS: &[Action] = &[
         command: |it| {
             let set =
                 "quota set --user={user} --client-id={client_id} --namespace={namespace} --address={address} {limits}";
-            it.line(set).filter(|_| it.lines("limits").all(|line| !line.ends_with('=')))
+            it.line(set).filter(|_| it.entries("limits").iter().all(|line| !line.ends_with('=')))
         },
         then: "quotas",
         ..GLOBAL

@@ -14,8 +14,8 @@ const PATTERN: Field = Field::text("pattern", ("Objects", "对象"))
     .hint(("A name, in which * stands for any text.", "对象名称，其中 * 表示任意文本。"));
 const NAMESPACE: Field = Field::text("vhost", ("Only in the namespace", "仅限命名空间"));
 const SIDE: Field = Field::new("side", ("Fires", "触发方向"), Control::Choice(&["above", "below"]));
-const THRESHOLD: Field = Field::text("threshold", ("Threshold", "阈值")).required().example("1000");
-const DURATION: Field = Field::text("duration", ("Duration", "持续时间")).required().example("5m");
+const THRESHOLD: Field = Field::number("threshold", ("Threshold", "阈值")).required().example("1000");
+const DURATION: Field = Field::new("duration", ("Duration", "持续时间"), super::row::DURATION).required().example("5m");
 const GROWING: Field = Field::new("growing", ("Only while growing", "仅在增长时"), Control::Choice(&["false", "true"]));
 const SEVERITY: Field = Field::new("severity", ("Severity", "级别"), SEVERITIES);
 const ENABLED: Field = Field::new("enabled", ("Enabled", "启用"), Control::Choice(&["true", "false"]));
@@ -116,6 +116,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-alert-channel",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("The channel gets no further notification.", "该渠道将不再收到通知。"),
         risk: Risk::Disrupts,
@@ -157,6 +158,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "end-silence",
+        takes_several: true,
         title: ("End", "结束"),
         effect: ("Alerts that still fire reach the channels.", "仍在触发的告警将发送通知。"),
         operation: "end_alert_silence",

@@ -2,14 +2,16 @@
 //! The actions on topics, queues, exchanges, groups, transactions, clients and nodes.
 
 use super::input::{Fault, Input, quoted, typed};
+use super::options;
 use super::row::{ACK, ACTION, Action, Control, Field, NAME, POOL, Risk, WRITE_QUEUES};
 use ops::text::moment::{PositionArg, read_position, write_rfc3339};
 use serde_json::{Value, json};
 
-const PARTITIONS: Field = Field::text("partitions", ("Partitions", "分区数")).example("1");
-const SETTINGS: Field = Field::new("settings", ("Settings", "配置"), Control::Lines).example("retention.ms=7d");
-const ARGUMENTS: Field = Field::new("arguments", ("Arguments", "参数"), Control::Lines)
-    .hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。"));
+const PARTITIONS: Field = Field::number("partitions", ("Partitions", "分区数")).example("1");
+const SETTINGS: Field = Field::new("settings", ("Other settings", "其他配置"), Control::Options(options::TOPIC))
+    .example("min.compaction.lag.ms=1h");
+const TOPIC: Field = Field::text("topic", ("Topic", "主题"));
+const PARTITION: Field = Field::number("partition", ("Partition", "分区"));
 const KEY: Field = Field::text("key", ("Routing key", "路由键"));
 const PAYLOAD: Field = Field::new("payload", ("Body", "消息体"), Control::Lines).example(r#"{"hello": "world"}"#);
 const POSITION: Field = Field::text("position", ("Position", "位置")).required().hint((
@@ -42,7 +44,7 @@ pub static ACTIONS: &[Action] = &[
                 "Optional, for administrators. The partitions go to the shards of this pool.",
                 "可选，仅限管理员。分区将放在该资源池的分片上。",
             )),
-            SETTINGS.hint(("Optional. One NAME=VALUE on each line.", "可选，每行一个“名称=值”。")),
+            SETTINGS,
         ],
         operation: "create_topic",
         body: topic_change,
@@ -54,21 +56,23 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "configure-topic",
+        takes_several: true,
         title: ("Configure", "修改配置"),
         effect: ("A shorter retention deletes old records at once.", "缩短保留期会立即删除较早的消息。"),
         fields: &[SETTINGS.required().hint((
-            "One NAME=VALUE on each line. An empty value restores the default. Other settings stay.",
-            "每行一个“名称=值”。值留空则恢复默认，未列出的配置不变。",
+            "Emptying a field restores its default. Settings that you do not fill in stay.",
+            "清空某一项即恢复默认，未填写的配置不变。",
         ))],
         operation: "alter_topic",
         body: topic_change,
         command: |it| {
-            let option = |line: &str| match line.strip_suffix('=') {
+            let option = |line: &String| match line.strip_suffix('=') {
                 Some(name) => format!(" --delete-config {}", quoted(name)),
                 None => format!(" --config {}", quoted(line)),
             };
             Some(
-                it.line("topic alter {name} --namespace={ns}")? + &it.lines("settings").map(option).collect::<String>(),
+                it.line("topic alter {name} --namespace={ns}")?
+                    + &it.entries("settings").iter().map(option).collect::<String>(),
             )
         },
         then: "topic?name&tab=settings",
@@ -129,7 +133,7 @@ pub static ACTIONS: &[Action] = &[
             "A topic can only grow. Keys may move to other partitions.",
             "分区只能增加，同一个键可能改写到其他分区。",
         ),
-        fields: &[Field::text("partitions", ("Partitions in total", "分区总数")).required()],
+        fields: &[Field::number("partitions", ("Partitions in total", "分区总数")).required()],
         operation: "alter_topic",
         body: topic_change,
         command: |it| it.line("topic alter {name} --partitions={partitions} --namespace={ns}"),
@@ -143,7 +147,7 @@ pub static ACTIONS: &[Action] = &[
             "RocketMQ's producers use only the first queues. Consumers and other protocols keep every partition.",
             "RocketMQ 生产者只写入前几个队列，消费者和其他协议仍使用全部分区。",
         ),
-        fields: &[Field::text("queues", ("Write queues", "写队列数")).required()],
+        fields: &[Field::number("queues", ("Write queues", "写队列数")).required()],
         operation: "alter_topic",
         body: |it| Ok(json!({ "settings": { WRITE_QUEUES: it.number("queues")?.map(|count| count.to_string()) } })),
         command: |it| {
@@ -168,6 +172,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-topic",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: (
             "Deletes the topic with its records and committed offsets. By default, it can be restored for an hour.",
@@ -269,7 +274,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[
             NAME,
             Field::new("type", ("Type", "类型"), Control::Choice(&ops::admin::namespaces::QUEUE_TYPES)),
-            ARGUMENTS.example("x-max-length=1000"),
+            arguments(options::QUEUE, "x-max-age=7D"),
         ],
         operation: "declare_queue",
         body: |it| {
@@ -284,6 +289,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "purge-queue",
+        takes_several: true,
         title: ("Purge", "清空"),
         effect: (
             "Deletes all ready messages. Consumers keep the messages that they hold.",
@@ -297,6 +303,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-queue",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("Deletes the queue with its messages and bindings, for good.", "永久删除该队列及其消息和绑定。"),
         risk: Risk::DestroysData,
@@ -312,7 +319,7 @@ pub static ACTIONS: &[Action] = &[
         fields: &[
             NAME,
             Field::new("type", ("Type", "类型"), Control::Choice(&["direct", "topic", "fanout", "headers"])),
-            ARGUMENTS.example("alternate-exchange=unrouted"),
+            arguments(options::EXCHANGE, "x-schema-subject=orders-value"),
         ],
         operation: "declare_exchange",
         body: |it| Ok(json!({ "type": it.get("type"), "arguments": it.pairs("arguments", typed)? })),
@@ -323,6 +330,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-exchange",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: (
             "Deletes the exchange with its bindings. Publishes to it then fail.",
@@ -346,7 +354,7 @@ pub static ACTIONS: &[Action] = &[
             Field::text("destination", ("Destination", "目标")).required(),
             Field::new("kind", ("Kind of destination", "目标类型"), Control::Choice(&["queue", "exchange"])),
             KEY.example("orders.#"),
-            ARGUMENTS,
+            arguments(options::BINDING, "region=eu"),
         ],
         operation: "bind",
         body: |it| {
@@ -380,15 +388,12 @@ pub static ACTIONS: &[Action] = &[
         risk: Risk::Disrupts,
         fields: &[
             POSITION,
-            Field::text("topic", ("Topic", "主题"))
-                .hint(("Empty means all topics of the group.", "留空表示该组的所有主题。")),
+            TOPIC.hint(("Empty means all topics of the group.", "留空表示该组的所有主题。")),
+            PARTITION.hint(("Empty means all partitions of the topic.", "留空表示该主题的所有分区。")),
         ],
         operation: "reset_group",
         parameters: &["protocol"],
-        body: |it| {
-            let topics = it.optional("topic").map(|topic| json!({ topic: [] }));
-            Ok(json!({ "to": it.position("position")?, "topics": topics }))
-        },
+        body: |it| Ok(json!({ "to": it.position("position")?, "topics": partitions(it)? })),
         has_preview: true,
         command: |it| {
             let to = match read_position(it.get("position").trim(), it.view.now_ms as i64) {
@@ -398,15 +403,36 @@ pub static ACTIONS: &[Action] = &[
                 Ok(PositionArg::Time(at_ms)) => format!("--to-time {}", write_rfc3339(at_ms)?),
                 Ok(PositionArg::BeforeEnd(_)) | Err(_) => return None,
             };
-            it.line(&format!(
-                "group reset {{name}} --protocol={{protocol}} --topic={{topic}} --namespace={{ns}} {to} --execute"
-            ))
+            reset_line(it, &to)
         },
         then: "group?name&protocol",
         ..ACTION
     },
     Action {
+        id: "skip-record",
+        title: ("Skip one record", "跳过一条消息"),
+        effect: (
+            "The group goes on behind its next record in this partition. The record stays. Stop the members first.",
+            "消费组将越过该分区的下一条消息继续消费，消息本身保留。请先停止其成员。",
+        ),
+        risk: Risk::Disrupts,
+        fields: &[
+            TOPIC.required(),
+            PARTITION.required(),
+            Field::number("offset", ("Next offset", "消费位点")).required(),
+        ],
+        operation: "reset_group",
+        parameters: &["protocol"],
+        body: |it| {
+            Ok(json!({ "to": { "anchor": "skip", "value": typed(it.get("offset")) }, "topics": partitions(it)? }))
+        },
+        command: |it| reset_line(it, "--skip-record={offset}"),
+        then: "group?name&protocol",
+        ..ACTION
+    },
+    Action {
         id: "delete-group",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: (
             "Deletes the group's committed offsets. The group must have no members.",
@@ -421,6 +447,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "abort",
+        takes_several: true,
         title: ("Abort", "中止"),
         effect: ("Discards the transaction's records, and fences its producer.", "丢弃该事务的消息，并隔离其生产者。"),
         risk: Risk::DestroysData,
@@ -431,6 +458,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "close",
+        takes_several: true,
         title: ("Close", "断开"),
         effect: (
             "Closes the connection. Its unsettled messages return to their queues.",
@@ -447,6 +475,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "end-session",
+        takes_several: true,
         title: ("End session", "结束会话"),
         effect: (
             "Disconnects the client, and deletes its subscriptions and messages.",
@@ -460,6 +489,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "clear-retained",
+        takes_several: true,
         title: ("Clear", "清除"),
         effect: ("Deletes the retained messages that match this filter.", "删除与该过滤器匹配的保留消息。"),
         risk: Risk::DestroysData,
@@ -529,7 +559,7 @@ pub static ACTIONS: &[Action] = &[
             "新的分区和虚拟主机会使用新分片，已有的保持不动。分片无法删除。",
         ),
         fields: &[
-            Field::text("count", ("Number of new shards", "新分片数量")).required(),
+            Field::number("count", ("Number of new shards", "新分片数量")).required(),
             Field::text("pool", ("Pool", "资源池")),
         ],
         operation: "add_shards",
@@ -581,7 +611,7 @@ pub static ACTIONS: &[Action] = &[
             "Another node takes this shard, and keeps it until you unpin it. Its clients wait for a moment.",
             "由另一节点接管并固定该分片，客户端会短暂等待。",
         ),
-        fields: &[Field::text("node", ("Id of the new node", "目标节点 ID")).required()],
+        fields: &[Field::number("node", ("Id of the new node", "目标节点 ID")).required()],
         operation: "move_shard",
         body: |it| Ok(json!({ "node": it.number("node")? })),
         is_global: true,
@@ -590,6 +620,26 @@ pub static ACTIONS: &[Action] = &[
         ..ACTION
     },
 ];
+
+const fn arguments(options: &'static [Field], example: &'static str) -> Field {
+    Field::new("arguments", ("Other arguments", "其他参数"), Control::Options(options)).example(example)
+}
+
+/// The partitions of a reset by their topic, or null for all topics.
+fn partitions(input: &Input) -> Result<Value, Fault> {
+    match (input.optional("topic"), input.number("partition")?) {
+        (Some(topic), partition) => Ok(json!({ topic: Vec::from_iter(partition) })),
+        (None, None) => Ok(Value::Null),
+        (None, Some(_)) => Err(input.fault("topic", ("Name the partition's topic.", "请填写该分区所属的主题。"))),
+    }
+}
+
+fn reset_line(input: &Input, target: &str) -> Option<String> {
+    let line = input.line(&format!("group reset {{name}} --protocol={{protocol}} --namespace={{ns}} {target}"))?;
+    let place = Vec::from_iter(["topic", "partition"].into_iter().filter_map(|name| input.optional(name))).join(":");
+    let topic = if place.is_empty() { place } else { format!(" --topic={}", quoted(&place)) };
+    Some(format!("{line}{topic} --execute"))
+}
 
 fn topic_change(input: &Input) -> Result<Value, Fault> {
     let mut settings = input.pairs("settings", |value| value.into())?;

@@ -47,7 +47,11 @@ pub static ACTIONS: &[Action] = &[
         title: ("Rotate the secret", "轮换密钥"),
         effect: ("Both secrets pass for a while.", "一段时间内新旧两个密钥都有效。"),
         risk: Risk::Disrupts,
-        fields: &[SECRET, Field::text("overlap", ("The old secret passes for", "旧密钥继续有效的时长")).example("24h")],
+        fields: &[
+            SECRET,
+            Field::new("overlap", ("The old secret passes for", "旧密钥继续有效的时长"), super::row::DURATION)
+                .example("24h"),
+        ],
         operation: "rotate_inbound_webhook",
         body: |it| Ok(json!({ "secret": it.optional("secret"), "overlap_ms": overlap_ms(it)? })),
         command: |it| with_secret(it, "rotate {name} --overlap={overlap}"),
@@ -55,6 +59,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "pause-inbound-webhook",
+        takes_several: true,
         title: ("Pause", "暂停"),
         effect: (
             "The provider gets the status 503. GitHub does not try again.",
@@ -69,6 +74,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "resume-inbound-webhook",
+        takes_several: true,
         title: ("Resume", "恢复"),
         effect: ("The webhook takes requests again.", "Webhook 将重新接收请求。"),
         operation: "resume_inbound_webhook",
@@ -91,6 +97,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-inbound-webhook",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("Removes the webhook and its secret. The topic stays.", "删除 Webhook 及其密钥，主题会保留。"),
         risk: Risk::Disrupts,

@@ -2,6 +2,7 @@
 //! The values of an action's form: as JSON for the operation, and as the equal command of the CLI.
 
 use super::row::{Action, Control};
+use crate::fields::Fields;
 use crate::view::View;
 use crate::words::Words;
 use ops::admin::AdminError;
@@ -16,18 +17,28 @@ pub struct Fault {
     pub error: AdminError,
 }
 
+#[derive(Clone, Copy)]
 pub struct Input<'a> {
     pub view: &'a View<'a>,
     pub action: &'static Action,
+    /// The fields that name the object: the page's address, or the first of `selected`.
+    pub address: &'a Fields,
+    pub selected: &'a [Fields],
 }
 
 impl Input<'_> {
+    /// The input for each selected object, or for the form's only object.
+    pub fn each(&self) -> Vec<Self> {
+        let addresses = if self.selected.is_empty() { std::slice::from_ref(self.address) } else { self.selected };
+        addresses.iter().map(|address| Input { address, selected: &[], ..*self }).collect()
+    }
+
     /// A field of the form. The address names the object, and fills the form at first.
     pub fn get(&self, name: &str) -> &str {
-        let Some(field) = self.action.fields.iter().find(|field| field.name == name) else {
-            return self.view.query.get(name);
+        let Some(field) = self.action.all_fields().find(|field| field.name == name) else {
+            return self.address.get(name);
         };
-        match (&self.view.form, self.view.query.find(name), field.control) {
+        match (&self.view.form, self.address.find(name), field.control) {
             (Some(form), ..) => form.get(name),
             (None, Some(given), _) => given,
             (None, None, Control::Choice([first, ..])) => first,
@@ -48,13 +59,22 @@ impl Input<'_> {
         parsed.map_err(|_| self.fault(name, ("Enter a whole number.", "请输入整数。")))
     }
 
-    /// Lines of `NAME=VALUE`. An empty value becomes null, and `read` converts every other value.
+    /// The filled options of a field and its own lines, as `NAME=VALUE`. An option that the viewer has emptied has no
+    /// value, and an option that was empty before is absent.
+    pub fn entries(&self, name: &str) -> Vec<String> {
+        let options = self.action.fields.iter().filter(|field| field.name == name).flat_map(|field| field.options());
+        let values = options.map(|option| (option.name, self.get(option.name).trim()));
+        let given = values.filter(|(name, value)| !value.is_empty() || !self.address.get(name).is_empty());
+        given.map(|(name, value)| format!("{name}={value}")).chain(self.lines(name).map(str::to_owned)).collect()
+    }
+
+    /// Reads [`Input::entries`]. An empty value becomes null, and `read` converts every other value.
     pub fn pairs(&self, name: &'static str, read: fn(&str) -> Value) -> Result<Map<String, Value>, Fault> {
-        let pair = |line: &str| {
+        let pair = |line: String| {
             let (key, value) = line.split_once('=').filter(|(key, _)| !key.is_empty())?;
             Some((key.trim().to_owned(), if value.is_empty() { Value::Null } else { read(value.trim()) }))
         };
-        let pairs = self.lines(name).map(pair).collect::<Option<_>>();
+        let pairs = self.entries(name).into_iter().map(pair).collect::<Option<_>>();
         pairs.ok_or_else(|| self.fault(name, ("Write one NAME=VALUE on each line.", "每行填写一个“名称=值”。")))
     }
 
@@ -91,9 +111,10 @@ impl Input<'_> {
                 continue;
             };
             let field = self.action.fields.iter().find(|field| field.name == name);
+            let entries = self.entries(name);
             let values: Vec<&str> = match (name, field.map(|field| field.control)) {
                 ("ns", _) => namespace.into_iter().collect(),
-                (_, Some(Control::Lines)) => self.lines(name).collect(),
+                (_, Some(Control::Lines | Control::Options(_))) => entries.iter().map(String::as_str).collect(),
                 _ => self.optional(name).into_iter().collect(),
             };
             if values.is_empty() && field.is_some_and(|field| field.is_required) {

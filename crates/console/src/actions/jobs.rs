@@ -14,7 +14,7 @@ use ops::admin::dead_letters::shapes::{JobWarning, StartedJob};
 use ops::admin::{AdminError, Result};
 use serde_json::{Value, json};
 
-const RATE: Field = Field::text("rate", ("Messages in a second", "每秒消息数")).example("500");
+const RATE: Field = Field::number("rate", ("Messages in a second", "每秒消息数")).example("500");
 const DESTINATIONS: Field =
     Field::text("destinations", ("Only to these destinations", "仅限这些去向")).example("orders,refunds");
 const FORCE: Field = Field::new(

@@ -120,6 +120,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "pause-link",
+        takes_several: true,
         title: ("Pause", "暂停"),
         effect: (
             "The link keeps its position. Retention at the source goes on, and can overtake the link.",
@@ -132,6 +133,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "resume-link",
+        takes_several: true,
         title: ("Resume", "恢复"),
         effect: ("The link continues at its position.", "链接将从原有进度继续。"),
         operation: "resume_link",
@@ -156,8 +158,8 @@ pub static ACTIONS: &[Action] = &[
         },
         fields: &[
             Field::text("topic", ("Topic", "主题")).required(),
-            Field::text("partition", ("Partition", "分区")).required().example("0"),
-            Field::text("offset", ("Offset", "位点")).required().example("17"),
+            Field::number("partition", ("Partition", "分区")).required().example("0"),
+            Field::number("offset", ("Offset", "位点")).required().example("17"),
         ],
         ..LINK
     },
@@ -171,7 +173,7 @@ pub static ACTIONS: &[Action] = &[
         operation: "verify_link",
         fields: &[
             Field::new("records", ("Records to compare", "比较的消息"), Control::Choice(&["samples", "all"])),
-            Field::text("rate", ("Bytes a second, at most", "每秒最多读取的字节数")).example("20000000"),
+            Field::number("rate", ("Bytes a second, at most", "每秒最多读取的字节数")).example("20000000"),
         ],
         body: |it| Ok(json!({ "quick": it.get("records") != "all", "bytes_per_s_max": it.number("rate")? })),
         command: |it| {
@@ -197,7 +199,7 @@ pub static ACTIONS: &[Action] = &[
         ),
         risk: Risk::Disrupts,
         operation: "accept_link_incidents",
-        fields: &[Field::text("up_to", ("Up to the incident", "确认至事故编号")).required().example("1")],
+        fields: &[Field::number("up_to", ("Up to the incident", "确认至事故编号")).required().example("1")],
         body: |it| Ok(json!({ "up_to": typed(it.get("up_to")) })),
         command: |it| it.line("link accept {name} --namespace={ns}"),
         ..LINK

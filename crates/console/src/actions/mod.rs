@@ -7,14 +7,17 @@
 
 mod access;
 mod alerts;
+mod amounts;
 mod data;
 mod inbound;
 mod input;
 mod jobs;
 mod links;
+mod options;
 mod row;
 mod schedules;
 mod schemas;
+mod selection;
 mod settings;
 mod sql_jobs;
 mod trace;
@@ -22,6 +25,7 @@ mod triggers;
 mod webhooks;
 
 pub use access::{RESOURCES, RULE_ACTIONS};
+pub use amounts::with_units;
 pub use input::{quoted, typed};
 pub use row::WRITE_QUEUES;
 
@@ -68,6 +72,12 @@ pub fn button(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
     link(view, id, fields, false)
 }
 
+/// The link to a topic's form **Configure**, which opens with the topic's explicit settings.
+pub fn configure_topic(view: &View, topic: &ops::admin::topics::TopicAnswer) -> Markup {
+    let set = options::TOPIC.iter().filter_map(|it| Some((it.name, topic.settings.set.get(it.name)?.as_str())));
+    button(view, "configure-topic", &Vec::from_iter([("name", topic.name.as_str())].into_iter().chain(set)))
+}
+
 /// Like [`button`], for the main action of a page.
 pub fn primary(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
     link(view, id, fields, true)
@@ -95,7 +105,8 @@ pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
     if !view.backend.allows(action.operation) {
         return Err(AdminError::forbidden("your tags do not admit this action"));
     }
-    let input = Input { view, action };
+    let selected = selection::read(view, action)?;
+    let input = Input { view, action, address: selected.first().unwrap_or(&view.query), selected: &selected };
     // The script asks for the step `show` to update the command.
     let first_step = action.opens_with_preview.then_some("preview");
     let step = view.form.as_ref().map(|form| form.get("step")).or(first_step);
@@ -130,8 +141,13 @@ fn about<'a>(input: &Input<'a>, operation: &'static str) -> Ask<'a> {
 /// The request that the filled form stands for.
 fn request<'a>(input: &Input<'a>) -> std::result::Result<Ask<'a>, Fault> {
     let action = input.action;
-    if let Some(field) = action.fields.iter().find(|field| field.is_required && input.get(field.name).is_empty()) {
-        return Err(input.fault(field.name, ("Fill in this field.", "请填写此项。")));
+    let is_empty = |name| input.get(name).is_empty() && input.entries(name).is_empty();
+    if let Some(field) = action.fields.iter().find(|field| field.is_required && is_empty(field.name)) {
+        let words = match field.control {
+            Control::Options(_) => ("Fill in at least one of these fields.", "请至少填写其中一项。"),
+            _ => ("Fill in this field.", "请填写此项。"),
+        };
+        return Err(input.fault(field.name, words));
     }
     let ask = about(input, action.operation).body((action.body)(input)?);
     let given = action.parameters.iter().filter_map(|name| Some((*name, input.optional(name)?)));
@@ -139,12 +155,17 @@ fn request<'a>(input: &Input<'a>) -> std::result::Result<Ask<'a>, Fault> {
 }
 
 async fn count_loss(input: &Input<'_>) -> std::result::Result<Loss, Fault> {
-    input.view.backend.loss(request(input)?.request).await.map_err(|error| Fault { field: blame(input, &error), error })
+    let mut loss = Loss::default();
+    for one in input.each() {
+        let counted = input.view.backend.loss(request(&one)?.request).await;
+        loss += counted.map_err(|error| Fault { field: blame(input, &error), error })?;
+    }
+    Ok(loss)
 }
 
 /// The value of [`COUNTED`].
 fn counted_input(input: &Input) -> String {
-    let fields = input.action.fields.iter().filter(|field| field.control != Control::Password);
+    let fields = input.action.all_fields().filter(|field| field.control != Control::Password);
     fields.map(|field| encoded(input.get(field.name)) + "&").collect()
 }
 
@@ -153,7 +174,7 @@ async fn submit(
     loss: std::result::Result<Loss, Fault>,
     is_preview: bool,
 ) -> std::result::Result<Value, Fault> {
-    let Input { view, action } = *input;
+    let Input { view, action, .. } = *input;
     let mut ask = request(input)?;
     let has_loss = !loss?.is_empty();
     if is_preview && action.has_preview {
@@ -162,6 +183,9 @@ async fn submit(
         return Err(input.fault(CONFIRM, ("Check the number of messages, and confirm.", "请核对消息数量后确认。")));
     } else if (has_loss || action.risk == Risk::DestroysData) && typed_name(view) != name_to_type(input) {
         return Err(input.fault(CONFIRM, ("The typed name differs.", "输入的名称不一致。")));
+    }
+    if !input.selected.is_empty() {
+        return selection::submit(input).await;
     }
     if let Some(operation) = action.new_by
         && about(input, operation).get::<Value>().await.is_ok()
@@ -189,10 +213,14 @@ fn blame(input: &Input, error: &AdminError) -> Option<&'static str> {
     if !matches!(error.kind, ErrorKind::Invalid | ErrorKind::Conflict | ErrorKind::NotFound) {
         return None;
     }
-    let filled = || input.action.fields.iter().filter(|field| !input.get(field.name).is_empty());
+    let filled = || input.action.all_fields().filter(|field| !input.get(field.name).is_empty());
     let has_key = |field: &&Field| {
         let mut keys = input.lines(field.name).filter_map(|line| line.split('=').next());
-        field.control == Control::Lines && keys.any(|key| error.text.contains(key.trim()))
+        let is_option = !input.action.fields.contains(field);
+        match field.control {
+            Control::Lines | Control::Options(_) => keys.any(|key| error.text.contains(key.trim())),
+            _ => is_option && error.text.split([' ', '\'', '"', ':']).any(|word| word == field.name),
+        }
     };
     let has_value = |field: &&Field| error.text.contains(&format!("{:?}", input.get(field.name)));
     let has_name = |field: &&Field| error.text.contains(field.name.trim_end_matches('s'));
@@ -205,23 +233,31 @@ fn typed_name<'a>(view: &'a View) -> &'a str {
 }
 
 /// The object's name as the form shows it, because nobody can type a control character.
+/// For a selection, the viewer types the number of objects.
 fn name_to_type(input: &Input) -> String {
+    if input.selected.len() > 1 {
+        return input.selected.len().to_string();
+    }
     let first = input.action.names.first().or(input.action.parameters.first());
     text::long(input.get(first.filter(|name| **name != "id" || input.get("name").is_empty()).unwrap_or(&"name")))
 }
 
 fn next_page(input: &Input) -> String {
     let (page, fields) = input.action.then.split_once('?').unwrap_or((input.action.then, ""));
+    if !input.selected.is_empty() && section_of(page) != page {
+        return input.view.link(section_of(page), &[("done", input.action.id)]);
+    }
     let fields = fields.split_terminator('&').map(|field| field.split_once('=').unwrap_or((field, input.get(field))));
     let fields: Vec<_> = fields.chain([("done", input.action.id)]).collect();
     input.view.link(page, &fields)
 }
 
 fn form(input: &Input, loss: Loss, fault: Option<&Fault>, preview: Markup) -> Markup {
-    let Input { view, action } = *input;
+    let Input { view, action, .. } = *input;
     let is_field = |name: &&&str| action.fields.iter().any(|field| field.name == **name);
     let subject = action.names.iter().chain(action.parameters).chain(&["name", "user"]).filter(|name| !is_field(name));
-    let subject = subject.filter_map(|name| input.optional(name)).next();
+    let subject = subject.filter_map(|name| input.optional(name)).next().filter(|_| input.selected.is_empty());
+    let commands: Option<Vec<_>> = input.each().iter().map(action.command).collect();
     let error_of = |name| fault.filter(|fault| fault.field == name).map(|fault| text::long(&fault.error.text));
     html! { form #action .card.form method="post" action=(view.here(&[])) {
         (parts::hidden(&[("token", view.token)]))
@@ -229,8 +265,14 @@ fn form(input: &Input, loss: Loss, fault: Option<&Fault>, preview: Markup) -> Ma
             h2 #action-title { (view.t(action.title)) @if let Some(subject) = subject { " " (text::code(subject)) } }
             p.muted { (view.t(action.effect)) }
         }
+        (selection::names(input))
         @if let Some(error) = error_of(None) { p.notice.bad role="alert" { (icon(lu::LuCircleX)) (error) } }
-        @for field in action.fields { (control(view, field, input.get(field.name), error_of(Some(field.name)))) }
+        @for field in action.fields {
+            @if !field.options().is_empty() { div.options { @for option in field.options() { div title=(option.name) {
+                (control(view, option, input.get(option.name), error_of(Some(option.name))))
+            } } } }
+            (control(view, field, input.get(field.name), error_of(Some(field.name))))
+        }
         (preview)
         @if !loss.is_empty() {
             @let Loss { deleted, skipped, .. } = loss;
@@ -248,7 +290,7 @@ fn form(input: &Input, loss: Loss, fault: Option<&Fault>, preview: Markup) -> Ma
                 @if let Some(error) = error { p #typed .error role="alert" { (error) } }
             }
         }
-        div #equal { @if let Some(line) = (action.command)(input) {
+        div #equal { @if let Some(line) = commands.map(|lines| lines.join("; ")) {
             p.label { (view.t(("The same on the command line", "等价的命令行"))) } (parts::command(view.look, &line))
         } }
         div.buttons {
@@ -296,12 +338,25 @@ fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Ma
     let invalid = error.as_ref().map(|_| "true");
     let example = Some(field.example).filter(|text| !text.is_empty());
     html! { div.field {
-        label for=(id) { (view.t(field.label)) }
+        @if field.options().is_empty() { label for=(id) { (view.t(field.label)) } }
         @match field.control {
             Control::Choice(choices) => select id=(id) name=(field.name) aria-invalid=[invalid]
                 aria-describedby=(note) {
-                @for choice in choices { option selected[*choice == value] { (choice) } }
+                @for choice in choices { option value=(choice) selected[*choice == value] {
+                    @if choice.is_empty() { "–" } (choice)
+                } }
+                // A stored value in another spelling must survive the form.
+                @if !value.is_empty() && !choices.contains(&value) { option selected { (value) } }
             },
+            Control::Amount(units) => (amounts::control(view, field, units, value, invalid)),
+            Control::Number => input id=(id) name=(field.name) value=(value) placeholder=[example] type="number"
+                step="any" required[field.is_required] aria-invalid=[invalid] aria-describedby=(note);,
+            Control::Options(_) => @if example.is_some() || !value.is_empty() { details open[!value.is_empty()] {
+                summary { (view.t(field.label)) }
+                textarea id=(id) name=(field.name) rows="3" placeholder=[example] spellcheck="false"
+                    aria-label=(view.t(field.label)) aria-invalid=[invalid] aria-describedby=(note) { "\n" (value) }
+                p.muted.small { (view.t(("One NAME=VALUE on each line.", "每行一个“名称=值”。"))) }
+            } },
             Control::Lines => textarea id=(id) name=(field.name) rows="3" placeholder=[example] spellcheck="false"
                 required[field.is_required] aria-invalid=[invalid] aria-describedby=(note) { "\n" (value) },
             Control::Password => input id=(id) name=(field.name) type="password" autocomplete="new-password"

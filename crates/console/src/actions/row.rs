@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The form of an action's row, and its defaults. Must not know: which actions exist, or how a form is shown.
 
+use super::amounts::{self, Unit};
 use super::input::{Fault, Input};
 use crate::parts::table::Table;
 use crate::parts::text;
@@ -17,6 +18,9 @@ pub const WRITE_QUEUES: &str = "rocketmq.write.queues";
 pub const ACK: &str = "polylog.ack";
 /// The topic setting that names a pool of shards.
 pub const POOL: &str = "placement.pool";
+
+pub const DURATION: Control = Control::Amount(amounts::DURATION);
+pub const SIZE: Control = Control::Amount(amounts::SIZE);
 
 pub struct Action {
     pub id: &'static str,
@@ -41,6 +45,8 @@ pub struct Action {
     /// The form asks a question, and can change nothing.
     pub only_previews: bool,
     pub preview: fn(&View, Value) -> Result<Markup>,
+    /// A list may run the action for several rows. The action then has no preview, and its answer shows nothing.
+    pub takes_several: bool,
     /// The object belongs to no namespace.
     pub is_global: bool,
     pub command: fn(&Input) -> Option<String>,
@@ -65,6 +71,7 @@ pub const ACTION: Action = Action {
     opens_with_preview: false,
     only_previews: false,
     preview: moves,
+    takes_several: false,
     is_global: false,
     command: |_| None,
     then: "",
@@ -79,7 +86,7 @@ pub enum Risk {
     DestroysData,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Field {
     pub name: &'static str,
     pub label: Words,
@@ -94,16 +101,37 @@ pub enum Control {
     Text,
     Password,
     Lines,
+    /// An empty choice stands for the default.
     Choice(&'static [&'static str]),
+    Number,
+    /// The field's example names the unit of an empty control.
+    Amount(&'static [Unit]),
+    /// A typed field for each usual setting. With an example, folded lines of `NAME=VALUE` take any other name.
+    Options(&'static [Field]),
+}
+
+impl Action {
+    /// The fields, each after its options.
+    pub fn all_fields(&self) -> impl Iterator<Item = &'static Field> + use<> {
+        self.fields.iter().flat_map(|field| field.options().iter().chain([field]))
+    }
 }
 
 impl Field {
+    pub fn options(&self) -> &'static [Field] {
+        if let Control::Options(options) = self.control { options } else { &[] }
+    }
+
     pub const fn new(name: &'static str, label: Words, control: Control) -> Field {
         Field { name, label, control, is_required: false, example: "", hint: None }
     }
 
     pub const fn text(name: &'static str, label: Words) -> Field {
         Field::new(name, label, Control::Text)
+    }
+
+    pub const fn number(name: &'static str, label: Words) -> Field {
+        Field::new(name, label, Control::Number)
     }
 
     pub const fn required(self) -> Field {

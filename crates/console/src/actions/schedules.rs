@@ -48,6 +48,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "pause-schedule",
+        takes_several: true,
         title: ("Pause", "暂停"),
         effect: ("The schedule skips the firings of the pause.", "暂停期间的触发将被跳过。"),
         risk: Risk::Disrupts,
@@ -59,6 +60,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "resume-schedule",
+        takes_several: true,
         title: ("Resume", "恢复"),
         effect: ("The schedule continues with its next firing.", "定时计划将从下一次触发继续。"),
         operation: "resume_schedule",
@@ -81,6 +83,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-schedule",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("Removes the schedule. Its published events stay.", "删除定时计划，已发布的事件会保留。"),
         risk: Risk::Disrupts,

@@ -110,7 +110,12 @@ pub static ACTIONS: &[Action] = &[
         ..CONFIGURE
     },
     Action {
-        id: "delete-subject", title: ("Delete", "删除"), operation: "delete_subject", then: "schemas", ..DELETE
+        id: "delete-subject",
+        takes_several: true,
+        title: ("Delete", "删除"),
+        operation: "delete_subject",
+        then: "schemas",
+        ..DELETE
     },
     Action {
         id: "delete-version",

@@ -75,6 +75,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "pause-trigger",
+        takes_several: true,
         title: ("Pause", "暂停"),
         effect: (
             "New events wait in the topic, for as long as its retention allows.",
@@ -103,6 +104,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "resume-trigger",
+        takes_several: true,
         title: ("Resume", "恢复"),
         effect: ("The trigger continues where it stopped.", "触发器将从停止的位置继续。"),
         operation: "resume_trigger",
@@ -128,6 +130,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-trigger",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: ("Removes the trigger and its dead letters. The topic stays.", "删除触发器及其死信，主题会保留。"),
         risk: Risk::DestroysData,

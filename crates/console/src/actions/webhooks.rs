@@ -17,9 +17,10 @@ const MODE: Field =
     ));
 const ORDERED: Field = Field::new("ordered", ("In order by key", "按键保序"), Control::Choice(&["false", "true"]));
 const RATE: Field =
-    Field::text("rate", ("Requests in a second; 0 sets no limit", "每秒请求数，0 表示不限")).example("0");
+    Field::number("rate", ("Requests in a second; 0 sets no limit", "每秒请求数，0 表示不限")).example("0");
 const ATTEMPTS: Field =
-    Field::text("attempts", ("Attempts for an event; 0 sets no limit", "每个事件的尝试次数，0 表示不限")).example("0");
+    Field::number("attempts", ("Attempts for an event; 0 sets no limit", "每个事件的尝试次数，0 表示不限"))
+        .example("0");
 const FORWARD: Field = Field::text("forward", ("Forwarded headers", "转发的消息头")).example("tenant,x-request-id");
 const REPLY: Field = Field::text("reply", ("Topic for replies", "回复事件的主题"));
 const SAVE: Action = Action { operation: "save_webhook", body: definition, command, ..WEBHOOK };
@@ -105,6 +106,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "pause-webhook",
+        takes_several: true,
         title: ("Pause", "暂停"),
         effect: (
             "Events wait in the webhook's queue. An event that grows too old becomes a dead letter.",
@@ -133,6 +135,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "resume-webhook",
+        takes_several: true,
         title: ("Resume", "恢复"),
         effect: ("The endpoint gets the waiting events.", "端点将收到等待中的事件。"),
         operation: "resume_webhook",
@@ -147,7 +150,8 @@ pub static ACTIONS: &[Action] = &[
             "一段时间内请求会同时带有新旧两个签名，请在此期间为端点更换密钥。",
         ),
         risk: Risk::Disrupts,
-        fields: &[Field::text("overlap", ("The old secret signs for", "旧密钥继续签名的时长")).example("24h")],
+        fields: &[Field::new("overlap", ("The old secret signs for", "旧密钥继续签名的时长"), super::row::DURATION)
+            .example("24h")],
         operation: "rotate_webhook",
         body: |it| Ok(json!({ "overlap_ms": overlap_ms(it)? })),
         command: |it| it.line("webhook rotate {name} --overlap={overlap} --namespace={ns}"),
@@ -155,6 +159,7 @@ pub static ACTIONS: &[Action] = &[
     },
     Action {
         id: "delete-webhook",
+        takes_several: true,
         title: ("Delete", "删除"),
         effect: (
             "Removes the webhook, its waiting events and its dead letters.",

@@ -143,29 +143,37 @@ fn limits(limits: &Limits) -> Markup {
 fn users<'a>(view: &'a View, rows: &'a [User]) -> Table<'a, User> {
     Table::new(view, rows)
         .text(NAME, |it| parts::object(view, "user", &it.name))
+        .by("name")
         .text(("Tags", "标签"), tags)
+        .by("tags")
         .text(LIMITS, |it| limits(&it.limits))
+        .by("limits")
         .number(("Keys and tokens", "密钥和令牌"), |it| text::count(it.keys.len() as u64))
+        .by("key_count")
+        .selects(&["delete-user"], |it| [("name", it.name.clone())])
 }
 
 fn rules<'a>(view: &'a View, rows: &'a [Rule]) -> Table<'a, Rule> {
     let conditions = |it: &'a Rule| [("keys", &it.keys), ("source", &it.source)];
     Table::new(view, rows)
         .text(USER, |it| text::name(&it.user))
+        .by("user")
         .text(("Effect", "效果"), |it| match it.effect.as_str() {
             "allow" => parts::state(Tone::Good, view.t(("Allow", "允许"))),
             "deny" => parts::state(Tone::Bad, view.t(("Deny", "拒绝"))),
             _ => parts::state(Tone::Warn, view.t(("Deny by default", "默认拒绝"))),
         })
+        .by("effect")
         .text(("Action", "操作"), |it| text::name(&it.action))
+        .by("action")
         .text(("Kind of object", "对象类型"), |it| text::name(&it.resource))
-        .text(NAME, |it| {
-            let exact = it.not_expressible.clone().or(it.name.clone());
-            text::code(&exact.unwrap_or_else(|| format!("{}*", it.prefix.as_deref().unwrap_or_default())))
-        })
+        .by("resource")
+        .text(NAME, |it| text::code(&it.pattern()))
+        .by("pattern")
         .text(("Only for", "限定条件"), |it| {
             parts::pairs(conditions(it).into_iter().filter_map(|(name, value)| Some((name, value.clone()?))))
         })
+        .by("conditions")
         .actions(|it| {
             let mut fields = vec![("user", &*it.user), ("effect", &it.effect), ("action", &it.action)];
             let optional = [("name", &it.name), ("prefix", &it.prefix)].into_iter().chain(conditions(it));
@@ -181,9 +189,14 @@ fn rules<'a>(view: &'a View, rows: &'a [Rule]) -> Table<'a, Rule> {
 fn permissions<'a>(view: &'a View, rows: &'a [Permission]) -> Table<'a, Permission> {
     Table::new(view, rows)
         .text(USER, |it| text::name(&it.user))
+        .by("user")
         .text(("May configure", "可配置"), |it| text::code(&it.configure))
+        .by("configure")
         .text(("May write", "可写"), |it| text::code(&it.write))
+        .by("write")
         .text(("May read", "可读"), |it| text::code(&it.read))
+        .by("read")
+        .selects(&["clear-permission"], |it| [("user", it.user.clone())])
         .actions(|it| {
             let fields = [("user", &*it.user), ("configure", &it.configure), ("write", &it.write), ("read", &it.read)];
             html! {
@@ -197,10 +210,16 @@ fn permissions<'a>(view: &'a View, rows: &'a [Permission]) -> Table<'a, Permissi
 fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace> {
     Table::new(view, rows)
         .text(NAME, |it| html! { a href=(view.link("", &[("ns", &it.name)])) { (text::name(&it.name)) } })
+        .by("name")
         .text(("Description", "描述"), |it| text::name(&it.description))
+        .by("description")
         .text(LIMITS, |it| limits(&it.limits))
+        .by("limits")
         .text(("Pool", "资源池"), |it| text::name(it.pool.as_deref().unwrap_or_default()))
+        .by("pool")
         .number(("Shard", "分片"), |it| it.shard)
+        .by("shard")
+        .selects(&["delete-namespace"], |it| [("name", it.name.clone())])
         .actions(|it| html! { @if it.name != "/" { (button(view, "delete-namespace", &[("name", &it.name)])) } })
 }
 
@@ -251,9 +270,15 @@ async fn operator_policies(view: &View<'_>) -> Result<Markup> {
 fn policies<'a>(view: &'a View, rows: &'a [Policy], operator: &str) -> Table<'a, Policy> {
     Table::new(view, rows)
         .text(NAME, |it| text::name(&it.name))
+        .by("name")
         .text(("Pattern of names", "名称模式"), |it| text::code(&it.pattern))
+        .by("pattern")
         .text(("Applies to", "适用对象"), |it| text::name(&it.apply_to))
+        .by("apply_to")
         .text(("Settings", "配置"), |it| parts::arguments(&it.definition))
+        .by("definition")
         .number(("Priority", "优先级"), |it| it.priority)
+        .by("priority")
+        .selects(&["delete-policy"], |it| [("name", it.name.clone())])
         .actions(|it| button(view, "delete-policy", &[("name", &it.name), ("operator", operator)]))
 }

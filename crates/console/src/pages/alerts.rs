@@ -113,13 +113,18 @@ fn firing<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
             AlertState::Suppressed => parts::state(Tone::Idle, view.t(("Suppressed", "已抑制"))),
             AlertState::Firing | AlertState::Resolved => severity(view, it.severity),
         })
+        .by_words("status", &["critical", "warning", "silenced", "suppressed"])
         .text(("Object", "对象"), |it| object(view, it))
+        .by("name")
         .text(("Cause", "原因"), |it| detail(view, it))
+        .by("summary")
         .text(RULE, |it| text::code(&it.rule))
-        .text(("Help", "帮助"), |it| {
+        .by("rule")
+        .aside(("Help", "帮助"), |it| {
             html! { a href=(Link::remedy(it.series).path()) { (view.t(("Remedy", "处理方法"))) } }
         })
-        .number(("Fired", "触发时间"), |it| text::moment(view, it.fired_ms));
+        .number(("Fired", "触发时间"), |it| text::moment(view, it.fired_ms))
+        .by("fired_ms");
     if !view.backend.allows("add_alert_silence") {
         return table;
     }
@@ -247,18 +252,23 @@ fn rules<'a>(view: &'a View, rules: &'a [AlertRule]) -> Table<'a, AlertRule> {
     };
     Table::new(view, rules)
         .text(NAME, |it| text::name(&it.name))
+        .by("name")
         .text(("Condition", "条件"), |it| {
             html! {
                 code { (it.series.as_str()) (if it.below { " < " } else { " > " }) (it.threshold) }
                 @if it.growing { " " (parts::badge(view.t(("growing", "且在增长")))) }
             }
         })
+        .by("series")
         .number(("Duration", "持续时间"), |it| text::duration(view, it.duration_ms))
+        .by("duration_ms")
         .text(OBJECTS, |it| objects(view, &it.pattern, it.namespace.as_ref()))
+        .by("pattern")
         .text(SEVERITY, |it| match it.enabled {
             true => severity(view, it.severity),
             false => parts::state(Tone::Idle, view.t(("Off", "已停用"))),
         })
+        .by("severity")
         .actions(actions)
 }
 
@@ -272,19 +282,25 @@ fn channels<'a>(view: &'a View, channels: &'a [AlertChannel]) -> Table<'a, Alert
     };
     Table::new(view, channels)
         .text(NAME, |it| text::name(&it.name))
+        .by("name")
         .text(("Receiver", "接收方"), |it| html! { (parts::badge(it.kind.as_str())) " " (text::code(&it.host)) })
+        .by("host")
         .text(("Lowest severity", "最低级别"), |it| {
             view.t(match it.severity_min {
                 AlertSeverity::Warning => ("Warning", "警告"),
                 AlertSeverity::Critical => ("Critical", "严重"),
             })
         })
+        .by("severity_min")
         .text(STATE, |it| match (it.failing, it.last_success_ms) {
             (true, _) => parts::state(Tone::Bad, view.t(("Failing", "发送失败"))),
             (false, Some(_)) => parts::state(Tone::Good, view.t(("Works", "正常"))),
             (false, None) => parts::state(Tone::Idle, view.t(("Untested", "未测试"))),
         })
+        .by("failing")
         .text(("Last error", "最近错误"), error)
+        .by("last_error")
+        .selects(&["delete-alert-channel"], |it| [("name", it.name.clone())])
         .actions(|it| {
             let this = [("name", it.name.as_str())];
             html! { (button(view, "test-alert-channel", &this)) (button(view, "delete-alert-channel", &this)) }
@@ -294,9 +310,15 @@ fn channels<'a>(view: &'a View, channels: &'a [AlertChannel]) -> Table<'a, Alert
 fn silences<'a>(view: &'a View, silences: &'a [AlertSilence]) -> Table<'a, AlertSilence> {
     Table::new(view, silences)
         .text(("Rules", "规则"), |it| objects(view, &it.rule, None))
+        .by("rule")
         .text(OBJECTS, |it| objects(view, &it.pattern, it.namespace.as_ref()))
+        .by("pattern")
         .text(("Reason", "原因"), |it| text::name(&it.comment))
+        .by("comment")
         .text(("Author", "创建者"), |it| text::name(&it.author))
+        .by("author")
         .number(("Ends", "到期"), |it| text::moment(view, it.until_ms))
+        .by("until_ms")
+        .selects(&["end-silence"], |it| [("name", it.id.clone())])
         .actions(|it| button(view, "end-silence", &[("name", &it.id)]))
 }

@@ -4,12 +4,12 @@
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
-use crate::view::{List, View};
+use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
-use ops::admin::audit::{AuditEntry, AuditLog};
+use ops::admin::audit::AuditEntry;
 
 const TABS: [(&str, Words); 5] = [
     ("all", ("All", "全部")),
@@ -18,15 +18,13 @@ const TABS: [(&str, Words); 5] = [
     ("login", ("Logins", "登录")),
     ("view", ("Views of messages", "查看消息")),
 ];
-const ROWS: usize = 50;
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
     let (tabs, tab) = parts::tabs(view, &TABS);
     // The log covers all namespaces.
     let ask = view.ask("audit").with("namespace", "").with("kind", if tab == "all" { "" } else { tab });
-    let ask = ask.passing("q", "contains").passing("after", "after").with("limit", ROWS);
-    let AuditLog { entries, next_after, waiting } = ask.get().await?;
-    let list = List { rows: entries, total: None, next_after };
+    let list = ask.page::<AuditEntry>().await?;
+    let waiting = list.rest["waiting"].as_u64().unwrap_or(0);
     let sentence = (
         "Every change through any protocol, every login to the console, every refusal and every look at messages.",
         "记录通过任意协议进行的变更、控制台登录、被拒绝的请求，以及对消息内容的查看。",
@@ -37,11 +35,17 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = parts::command(view.look, "polylog audit");
     let table = Table::new(view, &list.rows)
         .text(("Time", "时间"), |it| text::moment(view, it.at_ms))
+        .by("at_ms")
         .text(("User", "用户"), |it| who(view, it))
+        .by("user")
         .text(("Protocol", "协议"), |it| text::maybe(it.protocol.as_deref(), parts::protocol))
+        .by("protocol")
         .text(("Object", "对象"), |it| object(view, it))
+        .by("object")
         .text(("Action", "操作内容"), |it| action(view, it))
+        .by("action")
         .text(("Result", "结果"), |it| result(view, it))
+        .by("result")
         .listing(&list, parts::nothing(view, lu::LuScrollText, ("No entries yet", "还没有记录"), hint, offer));
     let body = html! {
         @if waiting > 0 { p.notice.warn role="status" {

@@ -11,7 +11,7 @@ use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
-use ops::admin::connections::{Address, ClientStats, Connection};
+use ops::admin::connections::{ClientStats, Connection, ConnectionState};
 use ops::admin::messages::Payload;
 use serde::Deserialize;
 
@@ -96,20 +96,28 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
         (("Namespace", "命名空间"), text::name(&it.namespace)),
         (("Node", "节点"), html! { (it.node) }),
         (("Throttled by", "限流原因"), text::maybe(it.throttled_by.as_deref(), text::code)),
-        (("From", "来源地址"), text::code(&address(&it.peer))),
-        (("Listener", "监听器"), html! { (text::name(&it.listener)) " " (text::code(&address(&it.local))) }),
+        (("From", "来源地址"), text::code(&it.peer.to_string())),
+        (("Listener", "监听器"), html! { (text::name(&it.listener)) " " (text::code(&it.local.to_string())) }),
         (("TLS", "TLS"), parts::yes_no(view, it.tls)),
         (("Connected", "连接时间"), text::moment(view, it.connected_at_ms)),
         (("Negotiated", "协商参数"), parts::pairs(it.tuning.iter().map(|(name, value)| (name, value.to_string())))),
         (("Client's description", "客户端自述"), parts::arguments(&it.client_properties)),
     ];
-    let channels = Table::new(view, &it.channels)
+    let list = view.page_of(it.channels.clone(), "number", |it| serde_json::json!(it));
+    let channels = Table::new(view, &list.rows)
         .text(("Channel", "通道"), |it| it.number)
+        .by("number")
         .text(("Confirms", "发布确认"), |it| parts::yes_no(view, it.confirming))
+        .by("confirming")
         .number(("Consumers", "消费者"), |it| text::count(it.consumers))
+        .by("consumers")
         .number(("Prefetch", "预取"), |it| text::count(it.prefetch))
+        .by("prefetch")
         .number(("Unacknowledged", "未确认"), |it| text::count(it.unacknowledged))
-        .number(("Unconfirmed", "待发布确认"), |it| text::count(it.unconfirmed));
+        .by("unacknowledged")
+        .number(("Unconfirmed", "待发布确认"), |it| text::count(it.unconfirmed))
+        .by("unconfirmed")
+        .titled_listing(&list, ("Channels", "通道"), html! {}, ("No channel is open.", "没有打开的通道。"));
     let per_s = |bytes: f64| html! { (text::bytes(bytes as u64)) span.unit { "/s" } };
     let tiles = chart::tiles([
         tile(view, chart::IN, text::rate(it.in_rate), &[]),
@@ -121,12 +129,12 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
         (tiles)
         (parts::details(view, ("Connection", "连接"), details))
         (client_stats(view, &it.client_stats))
-        @if !it.channels.is_empty() { (parts::card(view.t(("Channels", "通道")), html! {}, html! { (channels) })) }
+        @if !it.channels.is_empty() { (channels) }
     };
     let state = html! { (parts::protocol(&it.protocol)) (flow_state(view, &it)) };
     let close = button(view, "close", &[("name", view.name())]);
     let buttons = html! { (super::trace::link(view, "connection", view.name())) (close) };
-    Ok(Screen::new("clients", &title(&it), body).state(state).buttons(buttons))
+    Ok(Screen::new("clients", &it.title(), body).state(state).buttons(buttons))
 }
 
 pub async fn session(view: &View<'_>) -> Result<Screen> {
@@ -157,7 +165,7 @@ pub async fn session(view: &View<'_>) -> Result<Screen> {
 }
 
 async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
-    let list = view.ask("connections").page::<Connection>().await?;
+    let list = view.ask("connections").page_named::<Connection>("client_name|name|user|software").await?;
     let page = |it: &Connection| view.link("connection", &[("name", &it.id.to_string())]);
     let is_spread = list.rows.iter().any(|it| it.node != 0);
     let node = |&Connection { node, .. }: &Connection| {
@@ -165,17 +173,25 @@ async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
     };
     Ok(Table::new(view, &list.rows)
         .text(("Client", "客户端"), |it| {
-            html! { a href=(page(it)) { (text::name(&title(it))) } " " small.muted { (text::short(&it.software)) } }
+            html! { a href=(page(it)) { (text::name(&it.title())) } " " small.muted { (text::short(&it.software)) } }
         })
+        .by("client")
         .text(("Protocol", "协议"), |it| parts::protocol(&it.protocol))
+        .by("protocol")
         .text(("State", "状态"), |it| flow_state(view, it))
+        .by_words("state", &["open", "throttled", "blocked"])
         .text(USER, |it| text::maybe(it.user.as_deref(), text::name))
+        .by("user")
         .text(
             ("Address", "地址"),
-            |it| html! { (text::code(&address(&it.peer))) @if it.tls { " " (parts::badge("TLS")) } (node(it)) },
+            |it| html! { (text::code(&it.peer.to_string())) @if it.tls { " " (parts::badge("TLS")) } (node(it)) },
         )
+        .by("address")
         .number(chart::IN, |it| text::rate(it.in_rate))
+        .by("in_rate")
         .number(chart::OUT, |it| text::rate(it.out_rate))
+        .by("out_rate")
+        .selects(&["close"], |it| [("name", it.id.to_string())])
         .listing(&list, nothing))
 }
 
@@ -183,11 +199,18 @@ async fn sessions(view: &View<'_>, nothing: Markup) -> Result<Markup> {
     let list = view.ask("mqtt_sessions").page::<Session>().await?;
     Ok(Table::new(view, &list.rows)
         .text(("Client id", "客户端 ID"), |it| parts::object(view, "session", &it.client_id))
+        .by("client_id")
         .text(("State", "状态"), |it| presence(view, it))
+        .by("connected")
         .text(USER, |it| text::maybe(it.user.as_deref(), text::name))
+        .by("user")
         .number(SUBSCRIPTIONS, |it| text::count(it.subscriptions))
+        .by("subscriptions")
         .number(QUEUED, |it| text::count(it.messages.queued))
+        .by("messages.queued")
         .number(IN_FLIGHT, |it| text::count(it.messages.inflight))
+        .by("messages.inflight")
+        .selects(&["end-session"], |it| [("name", it.client_id.clone())])
         .listing(&list, nothing))
 }
 
@@ -195,10 +218,16 @@ async fn retained(view: &View<'_>, nothing: Markup) -> Result<Markup> {
     let list = view.ask("mqtt_retained").passing("q", "filter").page::<Retained>().await?;
     Ok(Table::new(view, &list.rows)
         .text(("Topic", "主题"), |it| text::name(&it.topic))
+        .by("topic")
         .text(("Body", "消息体"), |it| text::code(&it.payload.data))
+        .by("payload.data")
         .number(("Size", "大小"), |it| text::bytes(it.payload.bytes))
+        .by("payload.bytes")
         .number(("QoS", "QoS"), |it| it.qos)
+        .by("qos")
         .number(("Published", "发布时间"), |it| text::moment(view, it.published_at_ms))
+        .by("published_at_ms")
+        .selects(&["clear-retained"], |it| [("filter", it.topic.clone())])
         .actions(|it| button(view, "clear-retained", &[("filter", &it.topic)]))
         .listing(&list, nothing))
 }
@@ -232,19 +261,11 @@ fn client_stats(view: &View, client_stats: &ClientStats) -> Markup {
     html! { @if !details.is_empty() { (parts::details(view, ("Habits", "使用方式"), details)) } }
 }
 
-fn address(Address { host, port }: &Address) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-fn title(connection: &Connection) -> String {
-    if connection.client_name.is_empty() { address(&connection.peer) } else { connection.client_name.clone() }
-}
-
 fn flow_state(view: &View, connection: &Connection) -> Markup {
-    match connection.blocked {
-        true => parts::state(Tone::Warn, view.t(("Blocked", "已阻塞"))),
-        false if connection.throttled_by.is_some() => parts::state(Tone::Warn, view.t(("Throttled", "限流中"))),
-        false => parts::state(Tone::Good, view.t(("Open", "正常"))),
+    match connection.state() {
+        ConnectionState::Blocked => parts::state(Tone::Warn, view.t(("Blocked", "已阻塞"))),
+        ConnectionState::Throttled => parts::state(Tone::Warn, view.t(("Throttled", "限流中"))),
+        ConnectionState::Open => parts::state(Tone::Good, view.t(("Open", "正常"))),
     }
 }
 

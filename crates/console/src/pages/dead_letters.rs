@@ -6,14 +6,13 @@ use crate::parts::chart::{self, tile};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, icon, outcomes, text};
-use crate::view::View;
+use crate::view::{List, View};
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::dead_letters::shapes::{
-    DeadLetter, DeadLetters, Job, JobKind, JobOutcome, JobResult, JobState, Jobs, LetterSource, LetterSources,
-    SourceKind,
+    DeadLetter, DeadLetters, Job, JobKind, JobOutcome, JobResult, JobState, LetterSource, LetterSources, SourceKind,
 };
 
 const SECTION: &str = "dead-letters";
@@ -27,7 +26,7 @@ const REASONS_MAX: usize = 20;
 pub async fn list(view: &View<'_>) -> Result<Screen> {
     let (tabs, tab) = parts::tabs(view, &[("sources", ("Sources", "来源")), ("jobs", ("Jobs", "任务"))]);
     if tab == "jobs" {
-        let Jobs { jobs } = view.ask("jobs").get().await?;
+        let jobs = view.ask("jobs").page_named("source").await?;
         let state = (
             "Jobs redrive, discard or move messages, and survive a restart.",
             "任务负责重投、丢弃或移动消息，重启后会继续。",
@@ -35,16 +34,22 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         return Ok(Screen::new(SECTION, view.t(TITLE), html! { (tabs) (job_table(view, &jobs)) }).state(view.t(state)));
     }
     let LetterSources { sources, unsearched_count } = view.ask("letter_sources").get().await?;
-    let table = Table::new(view, &sources)
+    let list = view.page_of(sources.iter().collect(), "name", |it| serde_json::json!(it));
+    let table = Table::new(view, &list.rows)
         .text(SOURCE, |it| source_link(view, it.kind, &it.name))
+        .by("name")
         .text(("Kind", "类型"), |it| kind_badge(view, it))
+        .by("kind")
         .text(("Reasons", "原因"), |it| {
             html! { span.pairs { @for (reason, count) in by_count(it).take(LISTED_REASONS_MAX) {
                 span.badge { (reason_word(view, reason)) " · " (text::rounded(count as f64)) }
             } } }
         })
+        .by("reasons")
         .number(TITLE, |it| count(view, it, it.count))
+        .by("count")
         .number(("Oldest", "最早"), |it| text::moment(view, it.oldest_at_ms))
+        .by("oldest_at_ms")
         .actions(|it| button(view, "redrive", &fields(it.kind, &it.name)));
     let sentence = (
         "Messages appear here when consumers reject them, when they expire, or when their retries end.",
@@ -58,9 +63,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
             "The search left out {unsearched_count} queues and topics. Each queue's page shows its own dead letters.",
             "有 {unsearched_count} 个队列和主题未被搜索。可在队列页面查看各自的死信。"
         )) } }
-        section.card { @if sources.is_empty() {
-            (parts::nothing(view, lu::LuMailCheck, ("No dead letters", "没有死信"), sentence, offer))
-        } @else { (table) } }
+        (table.listing(&list, parts::nothing(view, lu::LuMailCheck, ("No dead letters", "没有死信"), sentence, offer)))
     };
     let total = text::grouped(sources.iter().map(|it| it.count).sum());
     let state = match sources.is_empty() {
@@ -328,21 +331,25 @@ fn fraction(job: &Job) -> Markup {
     html! { span.muted { (text::grouped(job.finished_count)) " / " (text::grouped(whole(job))) } }
 }
 
-fn job_table(view: &View, jobs: &[Job]) -> Markup {
-    let table = Table::new(view, jobs)
+fn job_table(view: &View, jobs: &List<Job>) -> Markup {
+    let table = Table::new(view, &jobs.rows)
         .text(("Job", "任务"), |it| {
             let address = view.link("job", &[("name", &it.id.to_string())]);
             html! { a href=(address) { (view.t(kind_words(it.kind))) " " (it.id) } }
         })
+        .by("id")
         .text(SOURCE, |it| job_source(view, it))
+        .by("source")
         .text(("State", "状态"), |it| job_state(view, it))
-        .text(("Progress", "进度"), progress)
+        .by("state")
+        .aside(("Progress", "进度"), progress)
         .number(("Messages", "消息数"), fraction)
+        .by("finished_count")
         .text(("Owner", "发起人"), |it| text::maybe(it.owner.as_deref(), text::name))
-        .number(("Started", "开始时间"), |it| text::moment(view, it.started_at_ms));
+        .by("owner")
+        .number(("Started", "开始时间"), |it| text::moment(view, it.started_at_ms))
+        .by("started_at_ms");
     let sentence =
         ("Redrive dead letters, or move a queue's messages, to start a job.", "重投死信或移动队列消息即可启动任务。");
-    html! { section.card { @if jobs.is_empty() {
-        (parts::nothing(view, lu::LuListChecks, ("No jobs yet", "还没有任务"), sentence, html! {}))
-    } @else { (table) } } }
+    table.listing(jobs, parts::nothing(view, lu::LuListChecks, ("No jobs yet", "还没有任务"), sentence, html! {}))
 }

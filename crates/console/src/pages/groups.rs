@@ -14,6 +14,7 @@ use ops::admin::Result;
 use ops::admin::groups::{CommittedShape, GroupAnswer, GroupSummary, MemberShape, Unfinished};
 use ops::admin::history::History;
 use ops::advisor::lag_cause::{LagCause, LagReason};
+use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
@@ -21,11 +22,9 @@ const LAG: Words = ("Lag", "堆积");
 const LEASES: Words = ("Leases and retries", "租约与重试");
 const BEHIND: Words = ("Behind by", "消费延迟");
 const MEMBERS: Words = ("Members", "成员");
-/// A group's page shows this many partitions, those with the most lag.
-const PARTITIONS_MAX: usize = 200;
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
-    let list = view.ask("groups").page::<GroupSummary>().await?;
+    let list = view.ask("groups").passing("topic", "topic").page::<GroupSummary>().await?;
     let largest = list.rows.iter().filter_map(|it| it.lag).max().unwrap_or(0);
     let sentence = (
         "A group appears when a Kafka or RocketMQ consumer joins it or commits an offset.",
@@ -34,15 +33,24 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = parts::command(view.look, "polylog consume greetings --group readers");
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| link(view, it))
+        .by("name")
         .text(("Kind", "类型"), |it| kind(&it.protocol, &it.group_type))
+        .by_words("kind", &["kafka", "rocketmq", "web", "share"])
         .text(("State", "状态"), |it| state(view, &it.state, it.lag.unwrap_or(0)))
+        .by("state")
         .number(MEMBERS, |it| text::count(it.member_count))
+        .by("member_count")
         .number(LAG, |it| text::maybe(it.lag, text::count))
-        .sorts("lag")
+        .by("lag")
         .number(BEHIND, |it| text::maybe(it.lag_seconds, |seconds| age(view, seconds, it.lag_seconds_is_minimum)))
-        .text(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
+        .by("lag_seconds")
+        .aside(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
+        .selects(&["delete-group"], |it| [("name", it.group_id.clone()), ("protocol", it.protocol.clone())])
         .listing(&list, parts::nothing(view, lu::LuUsers, ("No groups yet", "还没有消费组"), sentence, offer));
     let state = view.t(("Lag counts the records that a group has not finished.", "堆积是消费组尚未处理完的消息数。"));
+    let state = html! { (state) @if let Some(topic) = view.query.find("topic") {
+        span { (view.t(("Only the readers of", "仅显示读取此主题的消费组："))) " " (parts::object(view, "topic", topic)) }
+    } };
     Ok(Screen::new("groups", view.t(("Groups", "消费组")), body).state(state))
 }
 
@@ -143,28 +151,53 @@ fn offsets(view: &View, group: &GroupAnswer) -> Markup {
             readers.extend(partitions.iter().map(|number| ((topic.as_str(), i64::from(*number)), &member.client_id)));
         }
     }
-    let shown = &group.offsets[..group.offsets.len().min(PARTITIONS_MAX)];
-    let largest = shown.first().and_then(|it| it.lag).unwrap_or(0);
-    let reader = |it: &CommittedShape| readers.get(&(it.topic.as_str(), it.partition.into())).map(|id| text::name(id));
+    let largest = group.offsets.first().and_then(|it| it.lag).unwrap_or(0);
+    let list = view.page_of(group.offsets.clone(), "topic|reader", |it| {
+        let mut cells = json!(it);
+        cells["reader"] = json!(readers.get(&(it.topic.as_str(), it.partition.into())));
+        cells
+    });
     let next = |it: &CommittedShape| {
         let partition = it.partition.to_string();
         let offset = it.committed_offset.to_string();
         let fields = [("name", &*it.topic), ("tab", "records"), ("partition", &partition), ("offset", &offset)];
         html! { a href=(view.link("topic", &fields)) { (text::offset(it.committed_offset)) } }
     };
-    let title = match shown.len() < group.offsets.len() {
-        true => ("The partitions with the most lag", "堆积最多的分区"),
-        false => ("Partitions, by lag", "分区（按堆积排序）"),
+    // A group with leases gives a bad record up by itself, and a reset would forget the group's acknowledgements.
+    let skip = |it: &CommittedShape| {
+        let [partition, offset] = [it.partition.into(), it.committed_offset].map(|number: u64| number.to_string());
+        let fields = [
+            ("name", &*group.group_id),
+            ("protocol", &group.protocol),
+            ("topic", &it.topic),
+            ("partition", &partition),
+            ("offset", &offset),
+        ];
+        html! { @if it.lag > Some(0) && group.unfinished.is_none() { (button(view, "skip-record", &fields)) } }
     };
-    Table::new(view, shown)
+    Table::new(view, &list.rows)
         .text(("Topic", "主题"), |it| parts::object(view, "topic", &it.topic))
+        .by("topic")
         .number(("Partition", "分区"), |it| it.partition)
-        .text(("Reader", "消费者"), |it| reader(it).unwrap_or_else(text::none))
+        .by("partition")
+        .text(("Reader", "消费者"), |it| {
+            text::maybe(readers.get(&(it.topic.as_str(), it.partition.into())), |id| text::name(id))
+        })
+        .by("reader")
         .number(("Next offset", "消费位点"), next)
+        .by("committed_offset")
         .number(LAG, |it| text::maybe(it.lag, text::count))
+        .by("lag")
         .number(BEHIND, |it| text::maybe(it.lag_seconds, |seconds| age(view, seconds, false)))
-        .text(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
-        .card(title, ("The group has committed no offset.", "该消费组还没有提交位点。"))
+        .by("lag_seconds")
+        .aside(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
+        .actions(skip)
+        .titled_listing(
+            &list,
+            ("Partitions", "分区"),
+            html! {},
+            ("The group has committed no offset.", "该消费组还没有提交位点。"),
+        )
 }
 
 fn members(view: &View, group: &GroupAnswer) -> Markup {
@@ -181,16 +214,26 @@ fn members(view: &View, group: &GroupAnswer) -> Markup {
         group.offsets.iter().map(|it| ((it.topic.as_str(), it.partition as i32), it.lag)).collect();
     let lag = |it: &MemberShape| {
         let own = it.assigned.iter().flat_map(|(topic, all)| all.iter().map(move |number| (topic.as_str(), *number)));
-        let lags: Vec<u64> = own.filter_map(|key| *lag_of.get(&key)?).collect();
-        if lags.is_empty() { text::none() } else { text::count(lags.iter().sum::<u64>()) }
+        own.filter_map(|key| *lag_of.get(&key)?).reduce(|sum, lag| sum + lag)
     };
-    Table::new(view, &group.members)
+    let list = view.page_of(group.members.clone(), "client_id|member_id", |it| {
+        let mut cells = json!(it);
+        cells["member_id"] = json!(it.group_instance_id.as_ref().unwrap_or(&it.member_id));
+        cells["lag"] = lag(it).into();
+        cells
+    });
+    Table::new(view, &list.rows)
         .text(("Client", "客户端"), |it| text::name(&it.client_id))
+        .by("client_id")
         .text(("Address", "地址"), |it| text::code(it.client_host.trim_start_matches('/')))
+        .by("client_host")
         .text(("Member id", "成员 ID"), |it| text::code(it.group_instance_id.as_ref().unwrap_or(&it.member_id)))
+        .by("member_id")
         .text(("Partitions", "分区"), partitions)
-        .number(("Lag of these partitions", "这些分区的堆积"), lag)
-        .card(MEMBERS, ("No consumer has joined the group.", "没有消费者加入该消费组。"))
+        .by("assigned")
+        .number(("Lag of these partitions", "这些分区的堆积"), |it| text::maybe(lag(it), text::count))
+        .by("lag")
+        .titled_listing(&list, MEMBERS, html! {}, ("No consumer has joined the group.", "没有消费者加入该消费组。"))
 }
 
 fn no_leases(view: &View) -> Markup {

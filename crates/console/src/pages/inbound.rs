@@ -31,11 +31,20 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let nothing = parts::nothing(view, lu::LuGlobe, ("No inbound webhooks yet", "还没有入站 Webhook"), sentence, offer);
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "inbound-webhook", &it.name))
+        .by("name")
         .text(("State", "状态"), |it| deliveries::badge(view, it.state))
+        .by("state")
         .text(PROVIDER, |it| parts::badge(it.provider.as_str()))
+        .by("provider")
         .text(TOPIC, |it| parts::object(view, "topic", &it.topic))
+        .by("topic")
         .number(VERIFIED, |it| text::count(it.verified))
+        .by("verified")
         .number(REFUSED, |it| text::count(it.refused))
+        .by("refused")
+        .selects(&["pause-inbound-webhook", "resume-inbound-webhook", "delete-inbound-webhook"], |it| {
+            [("name", it.name.clone())]
+        })
         .listing(&list, nothing);
     let state = view.t(("A provider gets its answer once the request is durable.", "请求持久化之后才会答复发送方。"));
     let title = view.t(("Inbound webhooks", "入站 Webhook"));

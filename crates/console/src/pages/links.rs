@@ -41,12 +41,20 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = html! { (create) (parts::command(view.look, example)) };
     let table = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "link", &it.name))
+        .by("name")
         .text(("State", "状态"), |it| badge(view, it.state))
+        .by("state")
         .text(CAUGHT_UP, |it| parts::yes_no(view, it.caught_up))
+        .by("caught_up")
         .text(("Kind", "类型"), |it| view.t(kind(it)))
+        .by("kind")
         .text(OTHER_SIDE, |it| other_side(view, it))
+        .by("definition.addresses")
         .number(LAG, |it| lag(view, it))
+        .by("lag_ms")
         .number(BEHIND, |it| text::maybe(it.lag_records, text::count))
+        .by("lag_records")
+        .selects(&["pause-link", "resume-link"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuCable, ("No links yet", "还没有站点链接"), sentence, offer));
     let orphans = match &site {
         Ok(site) if site.orphan_records > 0 => parts::or_failure(view, orphans(view, site).await),

@@ -155,16 +155,31 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let local = |id| details.stats.iter().flat_map(|node| &node.storage.shards).find(|shard| shard.shard == id);
     let has_pools =
         details.nodes.iter().any(|it| it.pool.is_some()) || details.shards.iter().any(|it| it.pool.is_some());
-    let shards = Table::new(view, &details.shards)
+    let list = view.page_of(details.shards.iter().collect(), "id", |it| {
+        let mut cells = serde_json::json!(it);
+        let stats = serde_json::json!(local(it.id));
+        for name in ["partitions", "tail_bytes", "segment_bytes"] {
+            cells[name] = stats[name].clone();
+        }
+        cells
+    });
+    let shards = Table::new(view, &list.rows)
         .text(("Shard", "分片"), |it| html! { b { (it.id) } })
+        .by("id")
         .text(("State", "状态"), |it| badge(shard_state(it)))
+        .by("state")
         .text(("Node", "节点"), |it| {
             html! { (text::names(it.node)) @if it.pinned { " " (parts::badge(view.t(("pinned", "已固定")))) } }
         })
+        .by("node")
         .text(("Pool", "资源池"), |it| text::maybe(it.pool.as_deref(), text::name))
+        .by("pool")
         .number(("Partitions", "分区"), |it| text::maybe(local(it.id), |it| text::count(it.partitions)))
+        .by("partitions")
         .number(("In memory", "内存中"), |it| text::maybe(local(it.id), |it| text::bytes(it.tail_bytes)))
+        .by("tail_bytes")
         .number(("In segments", "段文件"), |it| text::maybe(local(it.id), |it| text::bytes(it.segment_bytes)))
+        .by("segment_bytes")
         .actions(|it| {
             let pin = action(if it.pinned { "unpin-shard" } else { "pin-shard" }, it.id);
             html! { (action("move-shard", it.id)) (pin) @if has_pools && it.id > 0 { (action("shard-pool", it.id)) } }
@@ -189,7 +204,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (parts::card(view.t(("Nodes", "节点")), html! {}, html! { (nodes) }))
         (balance)
         (loads(view, &details.stats))
-        (parts::card(view.t(("Shards", "分片")), add_shards, html! { (shards) }))
+        (shards.titled_listing(&list, ("Shards", "分片"), add_shards, ("No shard is known.", "没有已知的分片。")))
         @if own.storage.mode == "bucket" { (log_stores::card(view, &details.log_stores)) }
         (super::backup::card(view, own))
         @if is_cluster { (choice(view, &answering, Some(own.node_id as u32))) (tiles) }

@@ -7,14 +7,14 @@ use crate::parts::chart::{self, IN, OUT, series, tile};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
-use crate::view::View;
+use crate::view::{List, View};
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::connections::Consumer;
 use ops::admin::history::History;
-use ops::admin::queues::Queue;
+use ops::admin::queues::{Queue, QueueActivity};
 use serde_json::Value;
 
 /// The prefixes of the arguments that hold the attributes and the tags of SQS.
@@ -33,16 +33,20 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = html! { (create) (parts::command(view.look, "polylog queue create tasks")) };
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "queue", &it.name))
+        .by("name")
         .text(("State", "状态"), |it| state(view, it))
+        .by_words("state", &["consumed", "idle", "leased", "no consumer", "stream"])
         .number(READY, |it| text::count(it.ready))
-        .sorts("ready")
+        .by("ready")
         .number(UNACKNOWLEDGED, |it| text::count(it.unacknowledged))
-        .sorts("unacknowledged")
+        .by("unacknowledged")
         .number(("Consumers", "消费者"), |it| text::maybe(it.consumers, text::count))
-        .sorts("consumers")
+        .by("consumers")
         .number(IN, |it| text::rate(it.in_rate))
-        .sorts("rate")
+        .by("in_rate")
         .number(OUT, |it| text::rate(it.out_rate))
+        .by("out_rate")
+        .selects(&["purge-queue", "delete-queue"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuInbox, ("No queues yet", "还没有队列"), sentence, offer));
     let state = view.t(("Messages that wait for one consumer each.", "每条消息等待一个消费者处理。"));
     Ok(Screen::new("queues", view.t(("Queues", "队列")), body).state(state).buttons(create))
@@ -70,7 +74,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     );
     let is_stream = queue.r#type == "stream";
     let content = match tab {
-        "consumers" => consumers(view, &view.ask("consumers").with("queue", name).rows().await?),
+        "consumers" => consumers(view, &view.ask("consumers").with("queue", name).page_named("tag").await?),
         "messages" if is_stream => {
             let address = view.link("topic", &[("name", name), ("tab", "records")]);
             let offer = html! { a.button href=(address) { (view.t(("Read the records", "查看消息"))) } };
@@ -105,14 +109,12 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 }
 
 fn state(view: &View, queue: &Queue) -> Markup {
-    let (tone, word) = match (queue.consumers, queue.ready) {
-        _ if queue.r#type == "stream" => (Tone::Idle, ("Stream", "流")),
-        // A client that polls is no consumer, but takes messages all the same.
-        _ if queue.out_rate > 0.0 => (Tone::Good, ("Consumed", "消费中")),
-        (Some(0), _) if queue.leased > 0 => (Tone::Good, ("Leased", "已租出")),
-        (Some(0), 0) => (Tone::Idle, ("Idle", "空闲")),
-        (Some(0), _) => (Tone::Warn, ("No consumer", "无消费者")),
-        _ => (Tone::Good, ("Consumed", "消费中")),
+    let (tone, word) = match queue.state() {
+        QueueActivity::Stream => (Tone::Idle, ("Stream", "流")),
+        QueueActivity::Consumed => (Tone::Good, ("Consumed", "消费中")),
+        QueueActivity::Leased => (Tone::Good, ("Leased", "已租出")),
+        QueueActivity::Idle => (Tone::Idle, ("Idle", "空闲")),
+        QueueActivity::NoConsumer => (Tone::Warn, ("No consumer", "无消费者")),
     };
     parts::state(tone, view.t(word))
 }
@@ -156,19 +158,27 @@ fn client(view: &View, consumer: &Consumer) -> Markup {
     html! { a href=(address) { (text::name(&consumer.tag)) } }
 }
 
-fn consumers(view: &View, consumers: &[Consumer]) -> Markup {
-    Table::new(view, consumers)
+fn consumers(view: &View, list: &List<Consumer>) -> Markup {
+    Table::new(view, &list.rows)
         .text(("Consumer", "消费者"), |it| client(view, it))
+        .by("tag")
         .text(("State", "状态"), |it| match it.active {
             true => parts::state(Tone::Good, view.t(("Active", "活跃"))),
             false => parts::state(Tone::Idle, view.t(("Standby", "待命"))),
         })
+        .by("active")
         .text(("Address", "地址"), |it| text::maybe(it.client.as_ref(), |client| text::code(&client.peer.host)))
+        .by("client.peer.host")
         .text(("Acknowledges", "需要确认"), |it| parts::yes_no(view, it.acknowledges))
+        .by("acknowledges")
         .number(("Prefetch", "预取"), |it| text::maybe(it.prefetch, text::count))
+        .by("prefetch")
         .number(UNACKNOWLEDGED, |it| text::count(it.unacknowledged))
-        .card(
+        .by("unacknowledged")
+        .titled_listing(
+            list,
             ("Consumers", "消费者"),
+            html! {},
             ("No consumer is subscribed. Clients may still poll.", "没有订阅的消费者，客户端仍可主动拉取。"),
         )
 }

@@ -5,12 +5,12 @@ use crate::actions::{button, primary};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
-use crate::view::{List, View};
+use crate::view::View;
 use crate::words::Words;
 use maud::{Markup, html};
 use ops::admin::Result;
 use ops::admin::limits::{LimitReason, Quota, QuotaUse};
-use serde_json::Number;
+use serde_json::{Number, json};
 
 const BURST: &str = "burst";
 /// The page explains this many rates, the throttled ones first.
@@ -29,8 +29,12 @@ struct Limit<'a> {
 }
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
-    let List { rows: quotas, next_after, .. } = view.ask("quotas").page::<Quota>().await?;
-    let list = List { rows: quotas.iter().flat_map(limits).collect(), total: None, next_after };
+    let quotas: Vec<Quota> = view.ask("quotas").all_rows().await?;
+    let list = view.page_of(quotas.iter().flat_map(limits).collect(), "subject", |it| {
+        let subject = Vec::from_iter(it.subject.iter().map(|(kind, name)| format!("{kind}={name}")));
+        let state = state(it).map(|(_, word)| view.t(word));
+        json!({ "subject": subject, "measure": it.measure, "quota": it.amount, "used": it.used, "state": state })
+    });
     let create = primary(view, "set-quota", &[]);
     let sentence = (
         "A quota limits a user, a client id, a namespace or an address, on all nodes together.",
@@ -39,23 +43,28 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = html! { (create) (parts::command(view.look, "polylog quota set --user ann in_bytes_per_s=10MiB")) };
     let table = Table::new(view, &list.rows)
         .text(("Subject", "对象"), |it| parts::pairs(it.subject.iter().map(|(kind, name)| (kind, name.to_string()))))
+        .by("subject")
         .text(("Measure", "指标"), |it| text::code(it.measure))
+        .by("measure")
         .number(("Quota", "配额"), |it| {
             html! {
                 @if let Some(burst) = it.burst { (parts::badge(&say!(view, "burst ×{burst}", "突发 ×{burst}"))) " " }
                 (amount(it.measure, it.amount.as_f64().unwrap_or(0.0)))
             }
         })
+        .by("quota")
         .number(USED, |it| text::maybe(it.used, |used| amount(it.measure, used)))
-        .text(("Against the present limit", "相对当前限额"), |it| {
+        .by("used")
+        .aside(("Against the present limit", "相对当前限额"), |it| {
             let limit = it.top.map(|top| top.limit).or(it.amount.as_f64());
             text::maybe(it.used.zip(limit), |(used, limit)| parts::bar((1e3 * used / limit) as u64, 1000))
         })
-        .text(("State", "状态"), |it| state(view, it))
+        .text(("State", "状态"), |it| text::maybe(state(it), |(tone, word)| parts::state(tone, view.t(word))))
+        .by("state")
         .actions(|it| {
-            let burst = it.burst.map(|burst| format!("\n{BURST}={burst}")).unwrap_or_default();
-            let lines = format!("{}={}{burst}", it.measure, it.amount);
-            button(view, "set-quota", &[&it.subject[..], &[("limits", &lines)]].concat())
+            let burst = it.burst.map(Number::to_string).unwrap_or_default();
+            let amount = it.amount.to_string();
+            button(view, "set-quota", &[&it.subject[..], &[(it.measure, &amount), (BURST, &burst)]].concat())
         })
         .listing(&list, parts::nothing(view, icondata_lu::LuGauge, ("No quotas yet", "还没有配额"), sentence, offer));
     let mut rates: Vec<_> = quotas.iter().flat_map(|quota| &quota.uses).filter(|it| is_rate(&it.measure)).collect();
@@ -109,16 +118,15 @@ fn why(reason: LimitReason) -> Words {
     }
 }
 
-fn state(view: &View, it: &Limit) -> Markup {
-    let (tone, word) = match (it.top, it.used) {
+fn state(it: &Limit) -> Option<(Tone, Words)> {
+    Some(match (it.top, it.used) {
         (Some(top), _) if top.throttled_for_ms.is_some() => (Tone::Warn, ("Throttled", "限流中")),
         (Some(top), _) if top.limit > top.guarantee => (Tone::Good, ("Bursting", "突发中")),
-        (_, None) => return text::none(),
+        (_, None) => return None,
         _ if !is_rate(it.measure) && it.used >= it.amount.as_f64() => (Tone::Warn, ("Full", "已满")),
         (_, Some(used)) if used > 0.0 => (Tone::Good, ("Within", "未超限")),
         _ => (Tone::Idle, ("Idle", "空闲")),
-    };
-    parts::state(tone, view.t(word))
+    })
 }
 
 fn is_rate(measure: &str) -> bool {

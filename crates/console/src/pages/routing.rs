@@ -21,11 +21,18 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let sentence = ("An exchange copies messages to queues and topics.", "交换机把消息复制到队列和主题。");
     let body = Table::new(view, &list.rows)
         .text(("Exchange", "交换机"), |it| link(view, &it.name))
+        .by("name")
         .text(("Type", "类型"), |it| parts::badge(&it.r#type))
+        .by("type")
         .text(("Survives a restart", "持久化"), |it| parts::yes_no(view, it.durable))
+        .by("durable")
         .text(("Policy", "策略"), |it| text::maybe(it.policy.as_deref(), text::name))
+        .by("policy")
         .number(("Received", "已接收"), |it| text::count(it.received))
+        .by("received")
         .number(("Routed", "已路由"), |it| text::count(it.routed))
+        .by("routed")
+        .selects(&["delete-exchange"], |it| [("name", it.name.clone())])
         .listing(
             &list,
             parts::nothing(view, lu::LuRoute, ("No exchanges yet", "还没有交换机"), sentence, create.clone()),
@@ -37,8 +44,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let name = view.name();
     let this = [("name", view.name())];
     let exchange: Exchange = view.ask("exchange").name(name).get().await?;
-    let ask = view.ask("bindings").with("source", name).passing("after", "after");
-    let bindings = ask.list::<Binding>().await?;
+    let bindings = view.ask("bindings").with("source", name).page_named::<Binding>("destination|key").await?;
     // Nothing can be bound to the default exchange.
     let from = if name.is_empty() { Vec::new() } else { sources(view, "to_exchange", name).await? };
     let tiles = chart::tiles([
@@ -47,26 +53,32 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     ]);
     let centre = parts::node(lu::LuRoute, html! { b { (text::name(title(view, name))) } }, &exchange.r#type);
     let direct = ("Publishers name the exchange", "生产者直接发送");
-    let unbound = ("No binding", "没有绑定");
+    let unbound = if view.is_filtered() { ("No match", "没有匹配项") } else { ("No binding", "没有绑定") };
     let flow = parts::flow(view, (from, direct), centre, (destinations(view, &bindings.rows), unbound));
     let table = Table::new(view, &bindings.rows)
         .text(("Destination", "目标"), |it| destination(view, it))
+        .by("destination")
         .text(("Routing key", "路由键"), |it| text::code(&it.key))
+        .by("key")
         .text(("Arguments", "参数"), |it| parts::arguments(&it.arguments))
+        .by("arguments")
         .actions(|it| {
             let kind = if it.destination_type == DestinationKind::Queue { "queue" } else { "exchange" };
             let fields = [this[0], ("id", &it.id), ("destination", &it.destination), ("kind", kind)];
             html! { @if !name.is_empty() { (button(view, "unbind", &fields)) } }
         })
-        .card(("Bindings", "绑定"), ("This exchange has no binding.", "该交换机没有绑定。"));
+        .titled_listing(
+            &bindings,
+            ("Bindings", "绑定"),
+            html! {},
+            ("This exchange has no binding.", "该交换机没有绑定。"),
+        );
     let test = if name.is_empty() || exchange.internal {
         html! {}
     } else {
         routing_test(view).await
     };
-    let body = html! { (tiles) (flow) (test) (table) @if let Some(after) = &bindings.next_after {
-        div { a.button href=(view.here(&[("after", after)])) { (view.t(("Next page", "下一页"))) } }
-    } };
+    let body = html! { (tiles) (flow) (test) (table) };
     let state = html! {
         (parts::badge(&exchange.r#type)) @if !exchange.arguments.is_empty() { (parts::arguments(&exchange.arguments)) }
     };

@@ -31,12 +31,20 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = html! { (create) (parts::command(view.look, command)) };
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "schedule", &it.name))
+        .by("name")
         .text(("State", "状态"), |it| deliveries::badge(view, it.state))
+        .by("state")
         .text(TIMES, |it| text::code(&it.expression))
+        .by("expression")
         .text(TARGET, |it| text::code(&it.target.to_string()))
+        .by("target")
         .number(FIRED, |it| text::count(it.fired))
+        .by("fired")
         .number(SKIPPED, |it| text::count(it.skipped))
+        .by("skipped")
         .number(NEXT, |it| text::maybe(it.next_at_ms, |at_ms| text::moment(view, at_ms)))
+        .by("next_at_ms")
+        .selects(&["pause-schedule", "resume-schedule", "delete-schedule"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuClock, ("No schedules yet", "还没有定时计划"), sentence, offer));
     let state = view.t(("Each firing reaches its target exactly once.", "每次触发恰好送达目标一次。"));
     Ok(Screen::new("schedules", view.t(("Schedules", "定时计划")), body).state(state).buttons(create))

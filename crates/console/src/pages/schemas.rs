@@ -29,11 +29,18 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
                 (parts::object(view, "subject", &it.name)) @if it.version_count == 0 { " " (deleted(view)) }
             }
         })
+        .by("name")
         .text(("Format", "格式"), |it| format(&it.latest.format))
+        .by("latest.format")
         .number(("Latest version", "最新版本"), |it| it.latest.version)
+        .by("latest.version")
         .number(("Id", "ID"), |it| it.latest.id)
+        .by("latest.id")
         .text(("Compatibility", "兼容性"), |it| text::code(&it.compatibility))
+        .by("compatibility")
         .text(("Registered", "注册时间"), |it| text::moment(view, it.latest.registered_at_ms))
+        .by("latest.registered_at_ms")
+        .selects(&["delete-subject"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuBraces, ("No schemas yet", "还没有 Schema"), sentence, offer));
     let (other, words) = if with_deleted {
         ("", ("Hide deleted subjects", "隐藏已删除的 Subject"))
@@ -202,18 +209,23 @@ fn version(view: &View, shown: &SchemaVersion) -> Markup {
 
 fn versions(view: &View, subject: &SubjectAnswer) -> Markup {
     let name = subject.name.as_str();
-    let rows = subject.versions.iter().rev().collect::<Vec<_>>();
+    let list = view.page_of(subject.versions.iter().rev().collect(), "version", |it| serde_json::json!(it));
     let first = subject.versions.first().map(|it| it.version);
-    Table::new(view, &rows)
+    Table::new(view, &list.rows)
         .text(("Version", "版本"), |it| {
             html! {
                 (link(view, name, it.version, html! { (it.version) })) @if it.deleted { " " (deleted(view)) }
             }
         })
+        .by("version")
         .number(("Id", "ID"), |it| it.id)
+        .by("id")
         .text(("Format", "格式"), |it| format(&it.format))
+        .by("format")
         .text(("Registered", "注册时间"), |it| text::moment(view, it.registered_at_ms))
+        .by("registered_at_ms")
         .text(("By", "注册者"), |it| text::maybe(it.registered_by.as_deref(), text::name))
+        .by("registered_by")
         .actions(|it| {
             let this = [("name", name), ("version", &it.version.to_string())];
             html! {
@@ -225,7 +237,7 @@ fn versions(view: &View, subject: &SubjectAnswer) -> Markup {
                 (button(view, if it.deleted { "purge-version" } else { "delete-version" }, &this))
             }
         })
-        .card(("Versions", "版本"), ("None.", "无。"))
+        .titled_listing(&list, ("Versions", "版本"), html! {}, ("None.", "无。"))
 }
 
 async fn changes(view: &View<'_>, subject: &SubjectAnswer, chosen: u32) -> Result<Markup> {

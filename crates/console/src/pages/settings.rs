@@ -5,7 +5,7 @@ use crate::actions::{button, primary};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, icon, text};
-use crate::view::{List, View};
+use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
@@ -79,21 +79,20 @@ pub async fn revision(view: &View<'_>) -> Result<Screen> {
 
 /// A search covers the settings of both tabs.
 fn values(view: &View, node: &NodeSettings, is_local: bool) -> Markup {
-    let filter = view.query.get("q").to_lowercase();
     let revision = node.revision.to_string();
-    let is_shown = |it: &&Setting| match filter.as_str() {
-        "" => (it.scope == "local") == is_local,
-        part => it.name.contains(part) || it.meaning.to_lowercase().contains(part),
-    };
+    let is_shown = |it: &&Setting| view.is_filtered() || (it.scope == "local") == is_local;
     let mut rows: Vec<_> = node.settings.iter().filter(is_shown).collect();
     rows.sort_by_key(|it| (it.central.is_none() && it.pending.is_none(), it.scope == "local", it.scope != "live"));
-    let list = List { rows, total: Some(node.settings.len() as u64), next_after: None };
+    let list = view.page_of(rows, "name|meaning", |it| serde_json::json!(it));
     Table::new(view, &list.rows)
         .text(("Setting", "配置项"), |it| {
             html! { div.setting { strong { (it.name) } small.muted lang="en" { (it.meaning) } } }
         })
+        .by("name")
         .text(("Value", "值"), |it| value(view, it))
+        .by("value")
         .text(("Source", "来源"), |it| source(view, &it.source))
+        .by("source")
         .text(("A change acts", "生效时机"), |it| {
             view.t(match it.scope.as_str() {
                 "live" => ("At once", "立即"),
@@ -101,6 +100,7 @@ fn values(view: &View, node: &NodeSettings, is_local: bool) -> Markup {
                 _ => ("Set on each node", "在各节点设置"),
             })
         })
+        .by("scope")
         .actions(|it| {
             let fields = [("name", it.name.as_str()), ("revision", &revision)];
             let value = [("value", it.central.as_deref().unwrap_or(&it.value))];
@@ -146,12 +146,18 @@ fn history(view: &View, revisions: &[Revision]) -> Markup {
         return html! { section.card { (nothing) } };
     }
     let link = |number: u64| view.link("revision", &[("name", &number.to_string())]);
-    Table::new(view, revisions)
+    let list = view.page_of(revisions.to_vec(), "changes", |it| serde_json::json!(it));
+    Table::new(view, &list.rows)
         .text(("Revision", "版本"), |it| html! { a href=(link(it.number)) { (it.number) } })
+        .by("number")
         .text(("Changes", "修改"), |it| changes(view, &it.changes))
+        .by("changes")
         .text(("Comment", "备注"), |it| reason(view, it))
+        .by("comment")
         .text(("Author", "修改人"), |it| text::name(&it.author))
+        .by("author")
         .text(("Time", "时间"), |it| text::moment(view, it.at_ms))
+        .by("at_ms")
         .actions(|it| {
             let (number, label) = match Some(it) == revisions.first() {
                 true => (it.number - 1, ("Undo…", "撤销…")),
@@ -159,7 +165,12 @@ fn history(view: &View, revisions: &[Revision]) -> Markup {
             };
             html! { a.button href=(link(number)) { (view.t(label)) } }
         })
-        .card(("The last 100 revisions", "最近 100 个版本"), ("No revisions yet.", "还没有版本。"))
+        .titled_listing(
+            &list,
+            ("The last 100 revisions", "最近 100 个版本"),
+            html! {},
+            ("No revisions yet.", "还没有版本。"),
+        )
 }
 
 fn changes(view: &View, changes: &[ValueChange]) -> Markup {

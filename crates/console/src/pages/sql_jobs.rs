@@ -41,14 +41,23 @@ async fn objects(view: &View<'_>) -> Result<Markup> {
     let page = |job: &Object| if job.definition.kind == Kind::Table { "table" } else { "sql-job" };
     Ok(Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, page(it), &it.name))
+        .by("name")
         .text(("Kind", "类型"), |it| parts::badge(view.t(kind(it))))
+        .by("definition.kind")
         .text(STATE, |it| state(view, it))
+        .by("state")
         .number(LAG, |it| stat(it, |status| text::count(status.lag)))
+        .by("status.lag")
         .number(WATERMARK, |it| time(view, it, |status| status.watermark_ms))
+        .by("status.watermark_ms")
         .number(("Size", "大小"), |it| stat(it, |status| text::bytes(status.state_bytes)))
+        .by("status.state_bytes")
         .number(LATE, |it| stat(it, |status| text::count(status.late_records)))
+        .by("status.late_records")
         .number(BAD, |it| stat(it, |status| text::count(status.bad_records)))
+        .by("status.bad_records")
         .text(WORKER, |it| text::maybe(it.worker.as_deref(), text::name))
+        .by("worker")
         .listing(&list, parts::nothing(view, lu::LuWorkflow, ("No SQL jobs yet", "还没有 SQL 作业"), sentence, offer)))
 }
 
@@ -61,17 +70,24 @@ async fn workers(view: &View<'_>) -> Result<Markup> {
     let offer = parts::command(view.look, "cargo xtask sql");
     Ok(Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| text::name(&it.name))
+        .by("name")
         .text(STATE, |it| match it.alive {
             true => parts::state(Tone::Good, view.t(("Alive", "在线"))),
             false => parts::state(Tone::Bad, view.t(("Silent", "失联"))),
         })
+        .by("alive")
         .text(("Runs the jobs of", "服务对象"), |it| {
             it.user.as_deref().map_or_else(|| html! { (view.t(("All users", "所有用户"))) }, text::name)
         })
+        .by("user")
         .text(("Keeps tables", "可写入表"), |it| parts::yes_no(view, it.keeps_tables))
+        .by("keeps_tables")
         .text(("Sandbox", "沙箱"), |it| text::maybe(it.sandboxed, |is_on| html! { (parts::yes_no(view, is_on)) }))
+        .by("sandboxed")
         .number(("Jobs", "作业数"), |it| format!("{} / {}", it.job_count, it.jobs_max))
+        .by("job_count")
         .number(("Last heartbeat", "最近心跳"), |it| text::moment(view, view.now_ms.saturating_sub(it.silent_ms)))
+        .by("silent_ms")
         .listing(&list, parts::nothing(view, lu::LuCpu, ("No worker runs", "没有工作进程"), sentence, offer)))
 }
 

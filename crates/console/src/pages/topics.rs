@@ -2,7 +2,7 @@
 //! The list of topics, and one topic with its traffic, readers, partitions, records and settings.
 
 use super::{groups, messages, routing};
-use crate::actions::{WRITE_QUEUES, button, primary};
+use crate::actions::{WRITE_QUEUES, button, configure_topic, primary};
 use crate::parts::chart::{self, IN, OUT, series, tile};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
@@ -12,13 +12,16 @@ use crate::words::Words;
 use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
+use ops::admin::events::shapes::Trigger;
 use ops::admin::groups::{GroupAnswer, GroupSummary};
 use ops::admin::history::History;
 use ops::admin::kept::{KeptReason, KeptTopic};
+use ops::admin::topic_clients::{TopicClient, TopicClients};
 use ops::admin::topics::{TopicAck, TopicAnswer, TopicSummary};
 
-/// The diagram looks for readers among this many groups, those with the most lag first.
-const GROUPS_MAX: usize = 24;
+/// The diagram names this many of the topic's groups, those with the most lag first, and links to the others.
+const GROUPS_MAX: usize = 5;
+const CLIENTS: Words = ("Writers and readers", "生产者与消费者");
 const PARTITIONS_MAX: usize = 1_000;
 
 pub async fn list(view: &View<'_>) -> Result<Screen> {
@@ -31,12 +34,18 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = html! { (create) (parts::command(view.look, "polylog topic create orders --partitions 3")) };
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| html! { (parts::object(view, "topic", &it.name)) (unsynced(view, it.ack)) })
+        .by("name")
         .number(("Partitions", "分区"), |it| text::count(it.partition_count))
+        .by("partition_count")
         .number(IN, |it| text::rate(it.in_rate))
-        .sorts("rate")
+        .by("in_rate")
         .number(OUT, |it| text::rate(it.out_rate))
+        .by("out_rate")
         .number(("Records", "消息数"), |it| text::count(it.records))
+        .by("records")
         .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
+        .by("stored_bytes")
+        .selects(&["configure-topic", "delete-topic"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuLayers, ("No topics yet", "还没有主题"), sentence, offer));
     let restorable = match view.backend.allows("kept_topics") {
         true => view.ask("kept_topics").passing("q", "contains").rows::<KeptTopic>().await,
@@ -50,7 +59,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
 pub async fn one(view: &View<'_>) -> Result<Screen> {
     let name = view.name();
     let this = [("name", view.name())];
-    let ask = view.ask("topic").name(name).with("limit", PARTITIONS_MAX).passing("after", "after");
+    let ask = view.ask("topic").name(name).with("limit", PARTITIONS_MAX);
     let topic: TopicAnswer = ask.get().await?;
     let summary = view.ask("topics").with("matches", exactly(name)).rows::<TopicSummary>().await?.pop();
     let history: History = chart::history(view).with("topic", name).get().await?;
@@ -65,6 +74,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         view,
         &[
             ("traffic", ("Traffic", "流量")),
+            ("clients", CLIENTS),
             ("partitions", ("Partitions", "分区")),
             ("records", ("Records", "消息")),
             ("schema", ("Schema", "Schema")),
@@ -74,7 +84,8 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
         ],
     );
     let content = match tab {
-        "partitions" => partitions(view, &topic),
+        "clients" => parts::or_failure(view, clients(view).await),
+        "partitions" => partitions(view, &topic).await?,
         "records" => parts::or_failure(view, messages::records(view, &topic).await),
         "schema" => parts::or_failure(view, super::schemas::of_topic(view, name).await),
         "table" => parts::or_failure(view, super::sql_jobs::of_topic(view, name).await),
@@ -90,7 +101,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     };
     let state = html! { (state) (unsynced(view, topic.settings.ack)) };
     let buttons = html! {
-        (button(view, "delete-topic", &this)) (button(view, "configure-topic", &this))
+        (button(view, "delete-topic", &this)) (configure_topic(view, &topic))
         (super::workspace::button(view, name))
         (super::finder::button(view, "topic", name)) (primary(view, "publish-topic", &this))
     };
@@ -114,33 +125,86 @@ fn exactly(name: &str) -> String {
 }
 
 async fn flow(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
-    let mut writers = routing::sources(view, "to_queue", &topic.name).await?;
+    let TopicClients { clients, is_complete } = view.ask("topic_clients").name(&topic.name).get().await?;
+    let node = |it: &TopicClient| {
+        let note = html! {
+            @if let Some(name) = &it.by.protocol { (parts::protocol(name)) " " }
+            @if let Some(count) = it.records.map(text::grouped) { (say!(view, "records: {count}", "{count} 条消息")) }
+        };
+        parts::node(lu::LuPlug, client(view, it), note)
+    };
+    let mut writers: Vec<_> = clients.iter().filter(|it| it.writes).map(node).collect();
+    writers.extend(routing::sources(view, "to_queue", &topic.name).await?);
     for recording in view.ask("mqtt_recordings").with("matches", exactly(&topic.name)).rows::<Recording>().await? {
         writers.push(parts::node(lu::LuPlug, text::code(&recording.filter), view.t(("MQTT recording", "MQTT 录制"))));
     }
     let mut readers = Vec::new();
     let ask = view.ask("groups").with("sort", "lag").with("descending", true).with("limit", GROUPS_MAX);
-    let listed = ask.list::<GroupSummary>().await?;
+    let listed = ask.with("topic", &topic.name).list::<GroupSummary>().await?;
     for summary in &listed.rows {
         let ask = view.ask("group").name(&summary.group_id).with("protocol", &summary.protocol);
         // A group may vanish between the list and this call.
         let Ok(group) = ask.get::<GroupAnswer>().await else { continue };
-        let lags: Vec<_> = group.offsets.iter().filter(|it| it.topic == topic.name).map(|it| it.lag).collect();
-        if !lags.is_empty() || group.members.iter().any(|member| member.assigned.contains_key(&topic.name)) {
-            let lag = text::grouped(lags.into_iter().flatten().sum());
-            let note = html! { (parts::protocol(&group.protocol)) " " (say!(view, "lag {lag}", "堆积 {lag}")) };
-            readers.push(parts::node(lu::LuUsers, groups::link(view, summary), note));
-        }
+        let lag = text::grouped(group.offsets.iter().filter(|it| it.topic == topic.name).filter_map(|it| it.lag).sum());
+        let note = html! { (parts::protocol(&group.protocol)) " " (say!(view, "lag {lag}", "堆积 {lag}")) };
+        readers.push(parts::node(lu::LuUsers, groups::link(view, summary), note));
+    }
+    if let Some(count) = listed.matched.filter(|_| listed.next_after.is_some()) {
+        let title = say!(view, "All {count} groups", "全部 {count} 个消费组");
+        let all = html! { a href=(view.link("groups", &[("topic", &topic.name)])) { (title) } };
+        readers.push(parts::node(lu::LuUsers, all, ""));
+    }
+    for trigger in view.ask("triggers").with("where", format!("topic={}", topic.name)).rows::<Trigger>().await? {
+        readers.push(parts::node(
+            lu::LuZap,
+            parts::object(view, "trigger", &trigger.name),
+            view.t(("Trigger", "触发器")),
+        ));
     }
     readers.extend(routing::destinations(view, &routing::bindings_from(view, &topic.name).await?));
-    if listed.next_after.is_some() {
-        let more = html! { a href=(view.link("groups", &[])) { (view.t(("Further groups", "其他消费组"))) } };
-        readers.push(parts::node(lu::LuUsers, more, view.t(("may read this topic too", "也可能读取该主题"))));
-    }
+    readers.extend(clients.iter().filter(|it| !it.writes).map(node));
     let centre = parts::node(lu::LuLayers, html! { b { (text::name(&topic.name)) } }, view.t(("Topic", "主题")));
-    let direct = ("Producers write directly", "生产者直接写入");
-    let unread = ("No group reads this topic", "没有消费组读取");
-    Ok(parts::flow(view, (writers, direct), centre, (readers, unread)))
+    let [unwritten, unread] = match is_complete {
+        true => [("No writer in 15 minutes", "15 分钟内没有写入"), ("No reader in 15 minutes", "15 分钟内没有读取")],
+        false => [("No writer is known", "未发现生产者"), ("No reader is known", "未发现消费者")],
+    };
+    Ok(parts::flow(view, (writers, unwritten), centre, (readers, unread)))
+}
+
+async fn clients(view: &View<'_>) -> Result<Markup> {
+    let list = view.ask("topic_clients").name(view.name()).page_named::<TopicClient>("by.client|by.user").await?;
+    let note = match list.rest["is_complete"] == true {
+        true => ("The last 15 minutes", "最近 15 分钟"),
+        false => ("A part of the last 15 minutes: clients may be missing", "仅含最近 15 分钟的一部分，可能缺少客户端"),
+    };
+    let note = html! { span.muted.small { (view.t(note)) } };
+    Ok(Table::new(view, &list.rows)
+        .text(("Client", "客户端"), |it| client(view, it))
+        .by("by.client")
+        .text(("Role", "角色"), |it| {
+            view.t(if it.writes { ("Writer", "生产者") } else { ("Reader", "消费者") })
+        })
+        .by("writes")
+        .text(("Protocol", "协议"), |it| text::maybe(it.by.protocol.as_deref(), parts::protocol))
+        .by("by.protocol")
+        .text(("User", "用户"), |it| text::maybe(it.by.user.as_deref(), text::name))
+        .by("by.user")
+        .text(("Address", "地址"), |it| text::maybe(it.by.address.as_deref(), text::code))
+        .by("by.address")
+        .number(("Records", "消息数"), |it| text::maybe(it.records, text::count))
+        .by("records")
+        .number(("Last seen", "最近活动"), |it| text::maybe(it.last_at_ms, |at_ms| text::moment(view, at_ms)))
+        .by("last_at_ms")
+        .titled_listing(&list, CLIENTS, note, ("The trace names no client.", "轨迹中没有客户端。")))
+}
+
+/// Links to the list of connections, because the client's own connection may have ended.
+fn client(view: &View, TopicClient { by, .. }: &TopicClient) -> Markup {
+    match [&by.client, &by.user, &by.address].into_iter().flatten().find(|name| !name.is_empty()) {
+        Some(name) => html! { a href=(view.link("clients", &[("q", name)])) { (text::name(name)) } },
+        None if by.protocol.is_some() => html! { (view.t(("Clients of other users", "其他用户的客户端"))) },
+        None => html! { (view.t(("The broker", "服务器"))) },
+    }
 }
 
 #[derive(serde::Deserialize)]
@@ -148,29 +212,46 @@ struct Recording {
     filter: String,
 }
 
-fn partitions(view: &View, topic: &TopicAnswer) -> Markup {
-    let largest = topic.partitions.iter().map(|it| it.stored_bytes).max().unwrap_or(0);
+async fn partitions(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
+    let mut all = topic.partitions.clone();
+    let mut next = topic.next_after;
+    while let Some(after) = next {
+        let ask = view.ask("topic").name(&topic.name).with("limit", PARTITIONS_MAX).with("after", after);
+        let page: TopicAnswer = ask.get().await?;
+        all.extend(page.partitions);
+        next = page.next_after;
+    }
+    let largest = all.iter().map(|it| it.stored_bytes).max().unwrap_or(0);
     let records = |number: u32| {
         view.link("topic", &[("name", &topic.name), ("tab", "records"), ("partition", &number.to_string())])
     };
-    let table = Table::new(view, &topic.partitions)
+    let list = view.page_of(all, "partition", |it| {
+        let mut cells = serde_json::json!(it);
+        cells["in_sync"] = it.in_sync.len().into();
+        cells
+    });
+    let table = Table::new(view, &list.rows)
         .text(("Partition", "分区"), |it| html! { a href=(records(it.partition)) { (it.partition) } })
+        .by("partition")
         .number(("Shard", "分片"), |it| it.shard)
+        .by("shard")
         .number(("Leader", "主节点"), |it| text::names(it.leader))
+        .by("leader")
         .number(("Replicas in sync", "同步副本"), |it| format!("{} / {}", it.in_sync.len(), it.replicas.len()))
+        .by("in_sync")
         .number(("First offset", "起始位点"), |it| text::offset(it.start_offset))
+        .by("start_offset")
         .number(("End offset", "末尾位点"), |it| text::offset(it.end_offset))
+        .by("end_offset")
         .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
-        .text(("Against the largest", "相对最大分区"), |it| parts::bar(it.stored_bytes, largest));
+        .by("stored_bytes")
+        .aside(("Against the largest", "相对最大分区"), |it| parts::bar(it.stored_bytes, largest));
     let this = ("name", topic.name.as_str());
     let count = topic.partition_count.to_string();
     let buttons = html! { div.buttons {
         (button(view, "trim-topic", &[this])) (button(view, "grow-topic", &[this, ("partitions", &count)]))
     } };
-    let body = html! { (table) @if let Some(after) = topic.next_after {
-        div.pager { a.button href=(view.here(&[("after", &after.to_string())])) { (view.t(("Next page", "下一页"))) } }
-    } };
-    parts::card(view.t(("Partitions", "分区")), buttons, body)
+    Ok(table.titled_listing(&list, ("Partitions", "分区"), buttons, ("No partition answers.", "没有分区响应。")))
 }
 
 /// The topic's name in each protocol, and the way in which the protocol's clients write and read.

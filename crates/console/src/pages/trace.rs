@@ -87,24 +87,30 @@ async fn running(view: &View<'_>) -> Result<Screen> {
         Some(queue) => ("queue", queue.clone()),
         None => ("connection", it.connection.unwrap_or_default().to_string()),
     };
-    let table = Table::new(view, &traces)
+    let list = view.page_of(traces, "name", |it| {
+        let (kind, name) = subject(it);
+        serde_json::json!({ "name": name, "kind": kind, "until_ms": it.until_ms })
+    });
+    let table = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| {
             let (field, name) = subject(it);
             html! { a href=(view.link("trace", &[(field, &name)])) { (text::name(&name)) } }
         })
+        .by("name")
         .text(("Kind", "类型"), |it| {
             view.t(if it.queue.is_some() { ("Queue", "队列") } else { ("Connection", "连接") })
         })
+        .by("kind")
         .text(("Ends", "结束时间"), |it| text::moment(view, it.until_ms))
+        .by("until_ms")
         .actions(|it| {
             let (field, name) = subject(it);
             button(view, &format!("stop-{field}-trace"), &[(field, &name)])
         });
     let hint = ("Start a trace on the page of a queue or of a connection.", "可在队列或连接的页面上开始记录。");
     let offer = parts::command(view.look, "polylog trace start --queue orders");
-    let body = html! { section.card { @if traces.is_empty() {
-        (parts::nothing(view, lu::LuFootprints, ("No trace is running", "没有进行中的轨迹记录"), hint, offer))
-    } @else { (table) } } };
+    let nothing = parts::nothing(view, lu::LuFootprints, ("No trace is running", "没有进行中的轨迹记录"), hint, offer);
+    let body = table.listing(&list, nothing);
     let state = (
         "Topics need no start: the page of each record shows its steps. Queues and connections are traced on request.",
         "主题无需开启，每条消息的页面都会显示其轨迹。队列和连接可按需记录。",

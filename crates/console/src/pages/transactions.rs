@@ -22,16 +22,22 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = parts::command(view.look, "polylog transaction list");
     let body = Table::new(view, &list.rows)
         .text(("Transactional id", "事务 ID"), |it| text::name(&it.transactional_id))
+        .by("transactional_id")
         .text(("Topics", "主题"), |it| {
             html! {
                 @for topic in it.topics.keys().take(TOPICS_MAX) { (parts::object(view, "topic", topic)) " " }
                 @if it.topics.len() > TOPICS_MAX { "…" }
             }
         })
+        .by("topics")
         .number(("Partitions", "分区"), |it| text::count(it.partition_count))
+        .by("partition_count")
         .number(("Open for", "已持续"), |it| text::duration(view, it.age_ms))
+        .by("age_ms")
         .number(("Timeout", "超时"), |it| text::duration(view, it.timeout_ms.into()))
-        .text(("Against the timeout", "相对超时"), |it| parts::bar(it.age_ms, it.timeout_ms.into()))
+        .by("timeout_ms")
+        .aside(("Against the timeout", "相对超时"), |it| parts::bar(it.age_ms, it.timeout_ms.into()))
+        .selects(&["abort"], |it| [("name", it.transactional_id.clone())])
         .actions(|it| button(view, "abort", &[("name", &it.transactional_id)]))
         .listing(&list, parts::nothing(view, icondata_lu::LuArrowLeftRight, title, sentence, offer));
     let state =

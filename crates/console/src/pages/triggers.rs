@@ -29,14 +29,22 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     let offer = html! { (create) (parts::command(view.look, line)) };
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "trigger", &it.name))
+        .by("name")
         .text(("State", "状态"), |it| deliveries::badge(view, it.state))
+        .by("state")
         .text(("Topic", "主题"), |it| parts::object(view, "topic", &it.topic))
+        .by("topic")
         .text(("Targets", "目标"), |it| {
             html! { @for (at, target) in it.targets.iter().enumerate() { @if at > 0 { ", " } (link(view, target)) } }
         })
+        .by("targets")
         .number(BACKLOG, |it| text::maybe(it.backlog, text::count))
+        .by("backlog")
         .number(MATCHED, |it| text::count(it.matched))
+        .by("matched")
         .number(DEAD, |it| text::count(it.dead_letters))
+        .by("dead_letters")
+        .selects(&["pause-trigger", "resume-trigger", "delete-trigger"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuZap, ("No triggers yet", "还没有触发器"), sentence, offer));
     let state = view.t(("Each matching event reaches each target, in order.", "每个匹配的事件按顺序到达每个目标。"));
     Ok(Screen::new("triggers", view.t(("Triggers", "触发器")), body).state(state).buttons(create))

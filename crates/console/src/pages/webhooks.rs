@@ -34,14 +34,22 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         html! { (create) (parts::command(view.look, "polylog webhook create shop --url https://example.com/in")) };
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "webhook", &it.name))
+        .by("name")
         .text(("State", "状态"), |it| deliveries::badge(view, it.state))
+        .by("state")
         .text(ADDRESS, |it| text::code(&it.url))
+        .by("url")
         .number(BACKLOG, |it| text::count(it.backlog))
+        .by("backlog")
         .number(DELIVERED, |it| text::count(it.delivered))
+        .by("delivered")
         .number(DEAD, |it| text::count(it.dead_letters))
+        .by("dead_letters")
         .number(("Last attempt", "最近尝试"), |it| {
             text::maybe(it.last_attempt.as_ref(), |last| text::moment(view, last.at_ms))
         })
+        .by("last_attempt.at_ms")
+        .selects(&["pause-webhook", "resume-webhook", "delete-webhook"], |it| [("name", it.name.clone())])
         .listing(&list, parts::nothing(view, lu::LuWebhook, ("No webhooks yet", "还没有 Webhook"), sentence, offer));
     let state = view.t(("Each event reaches its endpoint at least once.", "每个事件至少送达端点一次。"));
     Ok(Screen::new("webhooks", view.t(("Webhooks", "Webhook")), body).state(state).buttons(create))
@@ -133,20 +141,33 @@ fn attempts(view: &View, attempts: &[WebhookAttempt]) -> Markup {
         };
         parts::state(tone, view.t(word))
     };
-    Table::new(view, attempts)
+    let list = view.page_of(attempts.to_vec(), "event_id", |it| {
+        let mut cells = serde_json::json!(it);
+        cells["answer"] = serde_json::json!([it.status, it.detail()]);
+        cells
+    });
+    Table::new(view, &list.rows)
         .text(("Time", "时间"), |it| text::moment(view, it.at_ms))
+        .by("at_ms")
         .text(("Outcome", "结果"), outcome)
+        .by("outcome")
         .text(("Answer", "响应"), |it| {
             html! {
                 @if let Some(status) = it.status { code { (status) } " " }
                 @if let Some(error) = it.detail() { div.wraps.muted lang="en" { (text::long(error)) } }
             }
         })
+        .by("answer")
         .text(("Event", "事件"), |it| html! { span title=(it.id) { (text::code(&it.event_id)) } })
+        .by("event_id")
         .number(("Attempt", "第几次"), |it| it.number)
+        .by("number")
         .number(("Duration", "耗时"), |it| html! { (text::grouped(it.took_ms)) span.unit { " ms" } })
-        .card(
+        .by("took_ms")
+        .titled_listing(
+            &list,
             ("The latest attempts", "最近的尝试"),
+            html! {},
             (
                 "No request since the broker started. Send a test event.",
                 "服务器启动以来还没有请求，可以发送一个测试事件。",

@@ -13,7 +13,7 @@ use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::queries::SqlPage;
 use ops::admin::{AdminError, Result};
-use ops::text::sql::{cell, csv_line, identifier, is_number};
+use ops::text::sql::{cell, csv_line, identifier, inert, is_number};
 use serde_json::{Value, json};
 
 /// The page shows this many rows, and then cancels the query.
@@ -80,12 +80,6 @@ pub async fn download(view: &View<'_>) -> Result<Outcome> {
             None => return Ok(Outcome::Download { name: "result.csv".to_owned(), bytes: lines.into_bytes() }),
         }
     }
-}
-
-/// Keeps a spreadsheet from running a payload as a formula.
-fn inert(text: String) -> String {
-    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']) && text.parse::<f64>().is_err();
-    if is_formula { format!("'{text}") } else { text }
 }
 
 fn link(view: &View, statement: &str) -> String {

@@ -75,14 +75,14 @@ pub fn guests_page(node: &Node, page: &str) -> String {
     Browser::log_in(node, "guest").get(node, page).body
 }
 
-struct Browser {
+pub struct Browser {
     cookie: String,
     token: String,
 }
 
 impl Browser {
     /// A user's password is the user's name.
-    fn log_in(node: &Node, user: &str) -> Browser {
+    pub fn log_in(node: &Node, user: &str) -> Browser {
         let answer = try_login(node, "", &format!("user={user}&password={user}"));
         let cookie = format!("Cookie: {}\r\n", answer.header("set-cookie").split(';').next().unwrap());
         let page = send(node, "/console", &cookie, None).body;
@@ -90,11 +90,11 @@ impl Browser {
         Browser { cookie, token }
     }
 
-    fn get(&self, node: &Node, page: &str) -> Answer {
+    pub fn get(&self, node: &Node, page: &str) -> Answer {
         send(node, &format!("/console/{page}"), &self.cookie, None)
     }
 
-    fn post(&self, node: &Node, page: &str, form: &str) -> Answer {
+    pub fn post(&self, node: &Node, page: &str, form: &str) -> Answer {
         send(node, &format!("/console/{page}"), &self.cookie, Some(&format!("token={}&{form}", self.token)))
     }
 }
