@@ -19,6 +19,7 @@ sys.path.insert(0, os.path.dirname(HERE))
 
 from broker import Broker
 from case import Case, Skip, expect, selected, until
+from crowd import WANTED, crowded_broker
 from runner import read_arguments, run_or_list
 from shop import HOSTILE, add_hostile_objects, filled_broker
 
@@ -79,6 +80,11 @@ def empty_pages(looks):
 def journeys():
     with filled_broker() as broker:
         drive(broker, "journeys")
+
+
+def at_size():
+    with crowded_broker() as broker:
+        drive(broker, "atSize", wanted=WANTED)
 
 
 def documents():
@@ -150,6 +156,7 @@ def main():
     for look in LOOKS[:1] if given.quick else LOOKS:
         cases.append(case("every page/{theme} {language} {width}".format(**look), full_pages, look, given.quick))
     if not given.quick:
+        cases.append(case("at size", at_size))
         cases.append(case("every page of an empty broker", empty_pages, [LOOKS[0], LOOKS[-1]]))
     cases = [case("readme", readme)] if given.only == "readme" else selected(cases, given.only)
     run_or_list(cases, given)

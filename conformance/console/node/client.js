@@ -12,6 +12,7 @@ const ROOT = `${given.origin}/console`;
 // A quick run gives only these pages to axe, which costs more than all other checks together.
 const QUICK_AXE = ['login', 'overview', 'queues', 'group', 'queue messages'];
 const FIRST_PAGE_BYTES_MAX = 150000;
+const PAGE_MS_MAX = 1000;
 const faults = [];
 
 async function open(browser, options = {}) {
@@ -44,6 +45,11 @@ async function audit(page, name, look) {
   if (await page.locator('.failure, #hostile').count()) fail(await page.locator('main').innerText());
   if (await page.evaluate(() => /[\u202e\u0007]/.test(document.body.innerText))) fail('shows a control character');
   if (!await page.locator('a[href^="/docs/"]').count()) fail('links to no help');
+  const outside = await page.$$eval(look.width < 600 ? '.blocks td' : '#side > a, #side nav a', parts => parts.filter(part => {
+    const { right, bottom } = part.getBoundingClientRect();
+    return part.matches('td') ? right > innerWidth : bottom > innerHeight;
+  }).map(part => part.textContent));
+  if (outside.length) fail(`beyond the window: ${outside}`);
   if (given.screenshots) {
     const file = [name, look.theme, look.language, look.width].join('-').replace(/[^\w.]+/g, '-');
     await page.screenshot({ path: path.join(given.screenshots, `${file}.png`), fullPage: true });
@@ -105,12 +111,13 @@ async function journeys(browser) {
   await page.goto(`${ROOT}/topics`);
   await act('Create topic');
   await dialog.getByLabel('Name').fill('journey');
-  await dialog.getByLabel('Settings').fill('retention.ms=soon');
+  await dialog.getByLabel('Retention by age').fill('soon');
   await see('#equal', 'polylog topic create journey --config retention.ms=soon');
   await press('Create topic');
-  await see('#note-settings .error', 'retention.ms');
+  await see('[id="note-retention.ms"] .error', 'retention.ms');
   await audit(page, 'dialog', { theme: 'light', language: 'en', width: 1360 });
-  await dialog.getByLabel('Settings').fill('retention.ms=3600000');
+  await dialog.getByLabel('Retention by age').fill('1');
+  await dialog.getByLabel('Unit').first().selectOption('hours');
   await press('Create topic');
   await see('.state', 'Records stay for 60 min');
 
@@ -156,15 +163,16 @@ async function journeys(browser) {
   await page.goto(`${ROOT}/quotas`);
   await act('Set quota');
   await dialog.getByLabel('IP address').fill('127.0.0.1');
-  await dialog.getByLabel('Limits').fill('out_bytes_per_s=100\nburst=2');
+  await dialog.getByLabel('Reads per second').fill('100B');
+  await dialog.getByLabel('Burst factor').fill('2');
   await press('Set quota');
   await see('td', 'burst ×2');
   await see('td', 'Throttled');
   await see('dd', 'The limit has reached the ceiling.');
   await audit(page, 'quota explained', { theme: 'light', language: 'en', width: 1360 });
-  await act('Set quota');
-  await dialog.getByLabel('IP address').fill('127.0.0.1');
-  await dialog.getByLabel('Limits').fill('out_bytes_per_s=\nburst=');
+  await page.locator('tr', { hasText: 'burst ×2' }).getByRole('link', { name: 'Set quota' }).click();
+  await dialog.getByLabel('Reads per second').clear();
+  await dialog.getByLabel('Burst factor').clear();
   await press('Set quota');
   await page.locator('td', { hasText: 'burst ×2' }).waitFor({ state: 'detached' });
 
@@ -183,6 +191,10 @@ async function journeys(browser) {
   await dialog.getByLabel('Write queues').fill('1');
   await press('Set write queues');
   await see('td', 'Write queues: 1 of 2');
+
+  await page.goto(`${ROOT}/topic?name=refunds&tab=clients`);
+  await see('tr', /Writer.*RocketMQ/s);
+  await see('tr', /Reader.*RocketMQ/s);
 
   // A reset shows its moves first.
   await page.goto(`${ROOT}/group?name=archive`);
@@ -269,7 +281,7 @@ async function journeys(browser) {
   await see('#equal', 'polylog rule add reader --allow read --topic=invoices');
   await press('Add rule');
   await see('tr', /reader.*invoices/s);
-  await page.getByLabel('Name', { exact: true }).fill('invoices');
+  await page.locator('#question').getByLabel('Name', { exact: true }).fill('invoices');
   await page.keyboard.press('Enter');
   await see('.answer', /Allowed.*allow read: topic "invoices"/s);
 
@@ -306,6 +318,76 @@ async function journeys(browser) {
   await plain.getByRole('button', { name: 'Declare queue' }).click();
   await plain.locator('h1', { hasText: 'unscripted' }).waitFor();
   await see('td', 'unscripted');
+}
+
+// `crowd.py` has filled the broker. Each search starts at the overview, and takes three clicks.
+async function atSize(browser) {
+  const page = await open(browser), dialog = page.locator('dialog[open]'), { wanted } = given;
+  const see = (selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
+  const links = selector => page.$$eval(selector, links => links.map(link => link.href));
+  const top = page.locator('tbody tr').first(), visited = [];
+  const find = async (list, column, name) => {
+    await page.goto(ROOT);
+    await page.locator('#side').getByRole('link', { name: list, exact: true }).click();
+    await page.locator('thead').getByRole('link', { name: column, exact: true }).click();
+    await see('th[aria-sort=descending]', column);
+    await top.getByRole('link').first().click();
+    await see('h1', name);
+    visited.push(page.url());
+  };
+  await find('Clients', 'In', wanted.flooder);
+  await find('Topics', 'Size', wanted.largest);
+  await see('.from .node', /loader.*Kafka/s);
+  await find('Groups', 'Lag', wanted.group);
+  const offsets = () => page.locator('td[data-title="Next offset"]').allInnerTexts();
+  assert.equal(await top.locator('[data-title=Partition]').innerText(), String(wanted.partition));
+  const [stuck, ...others] = await offsets();
+  await top.getByRole('link', { name: 'Skip one record' }).click();
+  await see('#loss', 'This skips 1 message.');
+  await dialog.getByLabel('to confirm').fill(wanted.group);
+  await dialog.getByRole('button', { name: 'Skip one record' }).click();
+  await see('.toast', 'Skip one record');
+  await page.waitForLoadState();
+  assert.deepEqual(await offsets(), [String(Number(stuck) + 1), ...others]);
+
+  // A topic names its clients of every protocol, and a client's name finds its connection.
+  await page.goto(`${ROOT}/topic?name=orders&tab=clients`);
+  await see('tr', /device-0007.*Reader.*MQTT/s);
+  await page.goto(`${ROOT}/topic?name=meters`);
+  visited.push(page.url());
+  await see('.from .node', 'AMQP');
+  await page.locator('.from').getByRole('link', { name: wanted.flooder }).click();
+  await see('.count', /^1 of 2,0/);
+  visited.push(page.url());
+
+  // A filter, its export, and one action for a whole page of its rows.
+  await page.goto(`${ROOT}/queues`);
+  await page.getByText('Filters').click();
+  await page.getByLabel('Ready', { exact: true }).fill('>0');
+  await page.keyboard.press('Enter');
+  await see('.count', /^3,000 of/);
+  visited.push(page.url());
+  const [download] = await Promise.all([page.waitForEvent('download'), page.getByText('CSV').click()]);
+  assert.equal(require('node:fs').readFileSync(await download.path(), 'utf8').trim().split('\n').length, 3001);
+  await top.getByRole('checkbox').check();
+  await page.getByRole('button', { name: 'Select all' }).click();
+  await page.getByRole('button', { name: 'Purge' }).click();
+  await see('#loss', 'This deletes 50 messages.');
+  await dialog.getByLabel('to confirm').fill('50');
+  await dialog.getByRole('button', { name: 'Purge' }).click();
+  await see('.toast', 'Purge');
+  await page.goto(visited.at(-1));
+  await see('.count', /^2,950 of/);
+
+  // Every page of the menu with its tabs, and every order of every list.
+  const addresses = new Set([...await links('#side nav a'), ...visited]);
+  for (const address of addresses) {
+    const answer = await page.goto(address);
+    const { requestStart, responseStart } = answer.request().timing(), ms = Math.round(responseStart - requestStart);
+    if (!answer.ok() || await page.locator('.failure, [role=alert]').count()) faults.push(`${address} fails`);
+    if (ms > PAGE_MS_MAX) faults.push(`${address} took ${ms} ms`);
+    if (!address.includes('sort=')) (await links('.tabs a, th a')).forEach(link => addresses.add(link));
+  }
 }
 
 async function workspace(browser) {
@@ -410,7 +492,7 @@ async function readme(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: given.chromium, args: ['--disable-gpu'] });
   try {
-    await { pages, journeys, workspace, eventSource, documents, readme }[given.task](browser);
+    await { pages, journeys, atSize, workspace, eventSource, documents, readme }[given.task](browser);
   } finally {
     await browser.close();
     faults.forEach(fault => console.error(fault));
