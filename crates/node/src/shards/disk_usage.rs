@@ -52,7 +52,7 @@ impl DiskUsage {
             rustix::fs::statvfs(&dir).ok()
         };
         let system = tokio::task::spawn_blocking(measure).await.ok()??;
-        Some((system.f_bavail.saturating_mul(system.f_frsize), system.f_blocks.saturating_mul(system.f_frsize)))
+        Some((system.f_bavail.saturating_mul(system.f_frsize), usable_bytes(&system)))
     }
 
     /// Returns the usage, at most `CACHE_AGE_MAX` old. Returns `None` without a directory or if `statvfs` fails.
@@ -70,11 +70,17 @@ impl DiskUsage {
     }
 }
 
+/// The size without the free blocks that only root may take, from which `df` also derives its percentage. With those
+/// blocks, an empty file system with a large reserve would seem nearly full.
+fn usable_bytes(system: &rustix::fs::StatVfs) -> u64 {
+    system.f_blocks.saturating_sub(system.f_bfree.saturating_sub(system.f_bavail)).saturating_mul(system.f_frsize)
+}
+
 fn measure(dir: &Path) -> Option<Usage> {
     let system = rustix::fs::statvfs(dir).ok()?;
     Some(Usage {
         used_bytes: taken_bytes(dir, DEPTH_MAX),
-        disk_bytes: system.f_blocks.saturating_mul(system.f_frsize),
+        disk_bytes: usable_bytes(&system),
         disk_free_bytes: system.f_bavail.saturating_mul(system.f_frsize),
     })
 }
