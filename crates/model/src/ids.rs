@@ -56,6 +56,23 @@ number!(
     /// The sender of commands: a connection or a durable identity. Replies and wakes are addressed to the holder.
     ConnectionId(u64)
 );
+
+impl ConnectionId {
+    /// The ids of clients stay below 2^53.
+    const INTERNAL: u64 = 1 << 62;
+
+    /// Marks the id of a node's own client of the shards, which serves operators and housekeeping. The mark is a part
+    /// of the id, so it reaches other nodes, and outlasts a read's wait for the disk.
+    #[must_use]
+    pub fn internal(self) -> ConnectionId {
+        ConnectionId(self.0 | ConnectionId::INTERNAL)
+    }
+
+    pub fn is_internal(self) -> bool {
+        self.0 & ConnectionId::INTERNAL != 0
+    }
+}
+
 number!(
     /// A holder's own number for one command, returned with the reply.
     RequestId(u64)

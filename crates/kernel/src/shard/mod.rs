@@ -563,6 +563,11 @@ impl Shard {
         self.journal.stored_here()
     }
 
+    /// The traffic of a topic's partitions on this shard, since the shard has opened.
+    pub fn topic_totals(&self, topic: model::TopicId) -> crate::telemetry::traffic::Row {
+        self.journal.traffic.totals(topic)
+    }
+
     /// True if the open frame holds decisions, so that the state is ahead of the WAL.
     pub fn has_open_frame(&self) -> bool {
         !self.journal.open_frame().is_empty()

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The traffic of a shard's topics and queues, counted in windows of five seconds.
 //!
-//! Owns: the windows and their bound. Must not know: who asks, or how long the requester keeps the stats.
+//! Owns: the windows, their bound, and the totals of topics. Must not know: who asks, or how long they keep the stats.
 //!
 //! Only an object with traffic has a row, so idle objects cost neither memory nor time. Asking changes nothing, so
 //! every node of a cluster can ask every shard. The counters are volatile.
 
+use crate::api::browse::TAP_PREFIX;
 use borsh::{BorshDeserialize, BorshSerialize};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -52,6 +53,17 @@ pub(crate) struct Traffic {
     topics: HashMap<TopicId, Row, FixedState>,
     queues: HashMap<PartitionId, Row, FixedState>,
     pub finished: Window,
+    /// The traffic that the open window does not hold. A row ends with its topic, so the limit on topics bounds these.
+    totals: HashMap<TopicId, Row, FixedState>,
+}
+
+impl Row {
+    fn add(&mut self, more: &Row) {
+        self.records_in += more.records_in;
+        self.records_out += more.records_out;
+        self.bytes_in += more.bytes_in;
+        self.bytes_out += more.bytes_out;
+    }
 }
 
 impl Traffic {
@@ -69,17 +81,32 @@ impl Traffic {
         let topics = std::mem::take(&mut self.topics);
         let queues = std::mem::take(&mut self.queues);
         let is_complete = topics.len() < ROWS_MAX && queues.len() < ROWS_MAX;
+        topics.iter().for_each(|(id, row)| self.totals.entry(*id).or_default().add(row));
         self.finished = Window { is_complete: true, ..Window::default() };
         if is_latest {
             let topics = topics.into_values().collect();
-            let queues = queues.into_values().collect();
+            // The queue behind an operator's tail is no application's traffic.
+            let queues = queues.into_values().filter(|row| !row.name.starts_with(TAP_PREFIX)).collect();
             self.finished = Window { topics, queues, is_complete, backlog: 0 };
         }
     }
 
-    /// Returns `None` if the window has no room for the topic.
+    /// A topic without room in the window counts only in its totals. Returns `None` for the broker's own topics.
     pub fn topic(&mut self, id: TopicId, namespace: NamespaceId, name: &Arc<str>) -> Option<&mut Row> {
-        row(&mut self.topics, id, namespace, name)
+        let in_window = row(&mut self.topics, id, namespace, name);
+        in_window.or_else(|| (namespace != crate::api::system::NAMESPACE).then(|| self.totals.entry(id).or_default()))
+    }
+
+    /// The counts of a topic over all windows, without its name.
+    pub fn totals(&self, id: TopicId) -> Row {
+        let mut sum = Row::default();
+        self.totals.get(&id).into_iter().chain(self.topics.get(&id)).for_each(|row| sum.add(row));
+        sum
+    }
+
+    pub fn forget_topic(&mut self, id: TopicId) {
+        self.topics.remove(&id);
+        self.totals.remove(&id);
     }
 
     /// Returns `None` if the window has no room for the queue.

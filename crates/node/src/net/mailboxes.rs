@@ -29,7 +29,19 @@ impl Mailboxes {
 
     /// Registers a connection. A process never reuses an id.
     pub fn join(&self) -> (ConnectionId, Arc<ConnectionMailbox>) {
-        let connection = ConnectionId(self.last.fetch_add(1, Ordering::Relaxed) + 1);
+        self.register(self.next_id())
+    }
+
+    /// Like [`Mailboxes::join`], for the node's own client of the shards.
+    pub fn join_internal(&self) -> (ConnectionId, Arc<ConnectionMailbox>) {
+        self.register(self.next_id().internal())
+    }
+
+    fn next_id(&self) -> ConnectionId {
+        ConnectionId(self.last.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    fn register(&self, connection: ConnectionId) -> (ConnectionId, Arc<ConnectionMailbox>) {
         let mailbox = Arc::new(ConnectionMailbox::counted_in(self.memory.clone()));
         self.mailboxes.write().insert(connection, mailbox.clone());
         (connection, mailbox)

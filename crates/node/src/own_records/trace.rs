@@ -123,7 +123,7 @@ fn span_record(
         user: who.user.map(str::to_owned),
         client: named.or_else(|| span.principal.as_ref()?.client_id().map(cut)),
         address: who.address.map(|address| address.to_string()),
-        connection: (span.connection != BROKER && who.protocol != Some("http")).then_some(span.connection.0),
+        connection: (span.connection != BROKER && !span.connection.is_internal()).then_some(span.connection.0),
         group: span.group.as_deref().map(|group| unscoped(group).0.to_owned()),
     };
     let runs = runs

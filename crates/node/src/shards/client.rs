@@ -48,7 +48,7 @@ impl From<NoReply> for AdminError {
     }
 }
 
-/// An in-process client of the shards.
+/// An in-process client of the shards. Its reads count neither as a topic's traffic nor as its use.
 pub struct ShardClient {
     node: Arc<Node>,
     ctx: Arc<Ctx>,
@@ -75,7 +75,7 @@ impl ShardClient {
         namespace: NamespaceId,
         time_limit: Duration,
     ) -> ShardClient {
-        let (connection, mailbox) = node.mailboxes.join();
+        let (connection, mailbox) = node.mailboxes.join_internal();
         let ctx = Ctx { principal, namespace, connection };
         ShardClient {
             node: node.clone(),

@@ -749,7 +749,8 @@ impl Journal {
             "nothing is sent beyond the durable mark"
         );
         self.stats.read_bytes += reply.bytes as u64;
-        if reply.bytes > 0 {
+        // An operator's look is no traffic. Otherwise one search would make every unused topic seem used.
+        if reply.bytes > 0 && !connection.is_internal() {
             let count = self.state.sites().offsets_between(read.partition, read.from, next);
             self.count_read(read.partition, count, reply.bytes);
             self.trace(read.partition, trace::Step::of(trace::Event::Delivered, connection), read.from.0..next.0, None);

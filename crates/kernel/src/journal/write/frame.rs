@@ -286,6 +286,7 @@ impl Journal {
         let dropped = std::mem::take(&mut self.state.dropped);
         self.dropped.extend(dropped.iter().map(|partition| partition.id));
         dropped.iter().for_each(|partition| self.forget_drops(partition.id));
+        dropped.iter().for_each(|partition| self.traffic.forget_topic(partition.hosted.topic));
         for run in dropped.iter().flat_map(|partition| &partition.runs) {
             self.segments.release(run);
         }
