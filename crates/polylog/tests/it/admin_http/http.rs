@@ -73,7 +73,7 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
 }
 
 #[test]
-fn the_document_is_whole_described_and_strict_and_only_three_operations_need_no_login() {
+fn the_document_is_whole_described_and_strict_and_only_probes_and_metrics_need_no_login() {
     let dir = TestDir::new();
     let document = good(&Node::start(&dir.data()), "/v1/openapi.json");
     let paths = document["paths"].as_object().unwrap();
@@ -82,7 +82,8 @@ fn the_document_is_whole_described_and_strict_and_only_three_operations_need_no_
         let id = operation["operationId"].as_str().unwrap();
         assert!(ids.insert(id), "two operations have the id {id}");
         let needs_login = operation["security"] == json!([{ "basic": [] }, { "bearer": [] }]);
-        assert_eq!(needs_login, !["alive", "ready", "metrics"].contains(&id), "{id}");
+        let open = ["alive", "ready", "verdict", "metrics", "per_object_metrics", "detailed_metrics"];
+        assert_eq!(needs_login, !open.contains(&id), "{id}");
     }
     let text = document.to_string();
     let references: Vec<&str> = text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()).collect();
