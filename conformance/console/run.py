@@ -32,7 +32,7 @@ LISTS += ["trace", "audit"]
 DETAILS = ["message", "topic records", "queue hostile", "group members", "connection", "session", "user"]
 DETAILS += ["settings history", "revision", "letters"]
 LISTS += ["advisor", "sql"]
-LISTS += ["alerts", "alerts rules", "alerts channels", "alerts silences"]
+LISTS += ["alerts", "alerts history", "alerts rules", "alerts channels", "alerts silences"]
 # The crawl keeps the first address of each kind of page, so the objects with the most to show come first.
 STARTS = [
     "",

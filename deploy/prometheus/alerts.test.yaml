@@ -67,6 +67,12 @@ tests:
       - { series: 'polylog_tier_backup_age_seconds{instance="b"}', values: 300+0x30 }
       - { series: 'polylog_certificate_left_days{instance="a"}', values: 13+0x30 }
       - { series: 'polylog_certificate_left_days{instance="b"}', values: 14+0x30 }
+      - { series: 'polylog_node_degraded{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_peer_damaged_files_total{peer="a"}', values: 1+0x30 }
+      - { series: 'polylog_log_stores_unused{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_pool_empty{shard="a"}', values: 1+0x30 }
+      - { series: 'polylog_alerts_unread_vhosts{instance="a"}', values: 1+0x30 }
+      - { series: 'polylog_peer_damaged_files_total{peer="b"}', values: 0+0x30 }
     alert_rule_test:
       - alertname: PolylogGroupLagging
         eval_time: 20m
@@ -278,3 +284,33 @@ tests:
           - exp_labels: { rule: certificate-expiring, severity: warning, instance: a }
             exp_annotations: { summary: "A certificate of a has 13 days left",
               runbook_url: "https://mq/docs/user/troubleshooting.html#certificate-expiring" }
+      - alertname: PolylogNodeDegraded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: node-degraded, severity: critical, instance: a }
+            exp_annotations: { summary: "a has a shard that is damaged, stalled or out of reach",
+              runbook_url: "https://mq/docs/user/troubleshooting.html#node-degraded" }
+      - alertname: PolylogFilesDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: files-damaged, severity: warning, peer: a }
+            exp_annotations: { summary: "a has found damaged files",
+              runbook_url: "https://mq/docs/user/troubleshooting.html#files-damaged" }
+      - alertname: PolylogLogStoresUnused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: log-stores-unused, severity: warning, instance: a }
+            exp_annotations: { summary: "a does not use all its log stores",
+              runbook_url: "https://mq/docs/user/troubleshooting.html#log-stores-unused" }
+      - alertname: PolylogPoolEmpty
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: pool-empty, severity: warning, shard: a }
+            exp_annotations: { summary: "The pool of shard a has no active node",
+              runbook_url: "https://mq/docs/user/troubleshooting.html#pool-empty" }
+      - alertname: PolylogObjectsUnread
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: objects-unread, severity: warning, instance: a }
+            exp_annotations: { summary: "a gets no figures for the alert rules of some vhosts",
+              runbook_url: "https://mq/docs/user/troubleshooting.html#objects-unread" }

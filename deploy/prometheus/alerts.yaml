@@ -250,3 +250,38 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} has {{ $value }} days left"
           runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#certificate-expiring"
+      - alert: PolylogNodeDegraded
+        expr: polylog_node_degraded > 0
+        for: 30s
+        labels: { rule: node-degraded, severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a shard that is damaged, stalled or out of reach"
+          runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#node-degraded"
+      - alert: PolylogFilesDamaged
+        expr: max by (peer) (polylog_peer_damaged_files_total) > 0
+        for: 0s
+        labels: { rule: files-damaged, severity: warning }
+        annotations:
+          summary: "{{ $labels.peer }} has found damaged files"
+          runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#files-damaged"
+      - alert: PolylogLogStoresUnused
+        expr: polylog_log_stores_unused > 0
+        for: 600s
+        labels: { rule: log-stores-unused, severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not use all its log stores"
+          runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#log-stores-unused"
+      - alert: PolylogPoolEmpty
+        expr: polylog_pool_empty > 0
+        for: 60s
+        labels: { rule: pool-empty, severity: warning }
+        annotations:
+          summary: "The pool of shard {{ $labels.shard }} has no active node"
+          runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#pool-empty"
+      - alert: PolylogObjectsUnread
+        expr: polylog_alerts_unread_vhosts > 0
+        for: 30s
+        labels: { rule: objects-unread, severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} gets no figures for the alert rules of some vhosts"
+          runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#objects-unread"

@@ -28,6 +28,15 @@ pub fn identity(pages: &Pages) -> Identity {
     }
 }
 
+/// The name that the operator has given the cluster, cut to the size of a label.
+pub fn given_name(node: &Node) -> Option<String> {
+    const CHARS_MAX: usize = 64;
+    let current = node.settings.current();
+    let settings = &current.loaded.settings;
+    let name = [&settings.cluster_display_name, &settings.cluster_name].into_iter().find(|name| !name.is_empty())?;
+    Some(name.chars().filter(|letter| !letter.is_control()).take(CHARS_MAX).collect())
+}
+
 /// Builds the response.
 pub async fn node(pages: &Pages) -> NodeAnswer {
     let about = &pages.about;

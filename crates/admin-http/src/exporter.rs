@@ -6,6 +6,7 @@
 use ops::Metrics;
 use ops::admin::host::{Host, Pending};
 use ops::metrics::Levels;
+use ops::metrics::objects::Objects;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +30,10 @@ pub struct Scrape<'a> {
     pub host: Option<&'a Arc<dyn Host>>,
     /// A family whose labels clients choose has at most this many series.
     pub series_max: usize,
+    /// The topics, queues and groups of the namespaces whose home shards this node serves.
+    pub objects: Option<&'a Counted<Objects>>,
+    /// The page has one series for each object in place of their sum, where another product has both forms.
+    pub is_per_object: bool,
 }
 
 /// The result of a count, with its age.
@@ -40,13 +45,13 @@ pub struct Counted<T> {
 /// Lets one scrape at a time count, at most once in `CACHE_AGE_MAX`. Other scrapes get the previous stats.
 pub struct Cache<T> {
     last: parking_lot::Mutex<Option<(Instant, Arc<T>)>>,
-    /// The start of the latest count, successful or not.
-    tried: Mutex<Option<Instant>>,
+    /// The time of the latest count, successful or not.
+    tried: Arc<Mutex<Option<Instant>>>,
 }
 
 impl<T> Default for Cache<T> {
     fn default() -> Cache<T> {
-        Cache { last: Default::default(), tried: Mutex::default() }
+        Cache { last: Default::default(), tried: Arc::default() }
     }
 }
 
@@ -71,6 +76,33 @@ impl<T> Cache<T> {
     {
         let counted = self.refresh(async { timeout(COUNT_TIME_MAX, count).await.ok()? }).await;
         counted.map(|counted| counted.stats).unwrap_or_default()
+    }
+
+    /// Like [`Self::refresh`], for a count that may outlast `wait`. That count goes on, and serves later callers.
+    pub async fn refresh_aside(
+        self: &Arc<Self>,
+        wait: Duration,
+        count: impl Future<Output = T> + Send + 'static,
+    ) -> Option<Counted<T>>
+    where
+        T: Send + Sync + 'static,
+    {
+        let cache = self.clone();
+        let counted = async move {
+            let mut tried = cache.tried.clone().lock_owned().await;
+            if tried.is_some_and(|at| at.elapsed() < CACHE_AGE_MAX) {
+                return Ok(());
+            }
+            tokio::spawn(async move {
+                let stats = Arc::new(crate::turns::aside(count).await);
+                *cache.last.lock() = Some((Instant::now(), stats));
+                *tried = Some(Instant::now());
+            })
+            .await
+        };
+        // The age of the stats tells whether the count has ended in time.
+        let _ = timeout(wait, counted).await;
+        self.latest()
     }
 
     /// Returns `None` until a count has succeeded.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `/readyz` tells a load balancer whether to send clients to this node.
+//! `/readyz` tells a load balancer whether to send clients to this node. `/statusz` gives the verdict on the cluster.
 
 use crate::about;
 use crate::listener::{BoundedListener, Source};
@@ -11,7 +11,10 @@ use node::net::listener::listen;
 use node::net::proxy::Acceptor;
 use node::settings::{Loaded, StorageMode};
 use ops::Health;
+use ops::admin::Admin;
+use ops::alerts::HealthWord;
 use ops::health::Phase;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +22,9 @@ use std::time::Duration;
 const MIRROR_WAIT: Duration = Duration::from_secs(30);
 /// A probe waits this long for the states of the links, so that a busy shard does not fail the probe.
 const LINKS_WAIT: Duration = Duration::from_millis(500);
+/// A verdict waits two seconds for a silent node. An older verdict says nothing about the present.
+const VERDICT_WAIT: Duration = Duration::from_secs(3);
+const VERDICT_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// The heads of all requests to a node that only answers health checks.
 const HEALTH_ONLY_BYTES_MAX: usize = 1 << 20;
@@ -42,6 +48,22 @@ pub async fn serve_health_only(loaded: &Loaded, health: Arc<Health>) -> Result<(
     };
     let routes = axum::Router::new().fallback(answer);
     axum::serve(BoundedListener::new(source, Arc::default(), memory), routes).await.map_err(wrong)
+}
+
+/// Answers with one word, and so needs no login. All callers share one verdict, so nobody can flood the other nodes.
+pub async fn statusz(pages: &Pages) -> Response {
+    let mut word = HealthWord::Unknown;
+    if let Some(host) = pages.host.get() {
+        let admin = Admin::operator(host.clone(), Ipv4Addr::LOCALHOST.into());
+        let judge = async move { admin.health(None).await.map_or(HealthWord::Unknown, |health| health.state) };
+        let verdict = pages.verdict.refresh_aside(VERDICT_WAIT, judge).await;
+        word = verdict.filter(|it| it.age < VERDICT_AGE_MAX).map_or(word, |it| *it.stats);
+    }
+    let status = match word {
+        HealthWord::Well | HealthWord::Warning => StatusCode::OK,
+        HealthWord::Critical | HealthWord::Unknown => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (status, format!("{}\n", ops::advisor::word(&word))).into_response()
 }
 
 /// With a `namespace`, only that namespace's home site is ready. A missing namespace gets the answer of a mirror.

@@ -3,7 +3,7 @@
 //!
 //! The listener opens before recovery, so that `/readyz` can report progress. Some fields are therefore set later.
 
-use crate::exporter::Exporter;
+use crate::exporter::{Cache, Exporter};
 use crate::listener::Client;
 use crate::login;
 use crate::turns::{OperationPermit, Pool, Turns};
@@ -15,9 +15,11 @@ use node::settings::StorageMode;
 use node::shards::disk_usage::DiskUsage;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError};
+use ops::alerts::HealthWord;
 use ops::api::Operation;
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
+use ops::metrics::objects::Objects;
 use ops::{Health, Metrics};
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -56,6 +58,8 @@ pub struct Pages {
     /// The operations of the OpenAPI document.
     pub operations: Vec<&'static Operation>,
     pub exporters: Vec<Box<dyn Exporter>>,
+    pub objects: Arc<Cache<Objects>>,
+    pub verdict: Arc<Cache<HealthWord>>,
     /// Set once recovery is over, like `node_id` and `host`.
     pub node: OnceLock<Arc<Node>>,
     pub node_id: OnceLock<i32>,
@@ -85,6 +89,8 @@ impl Pages {
             about,
             operations,
             exporters,
+            objects: Arc::default(),
+            verdict: Arc::default(),
             node: OnceLock::new(),
             node_id: OnceLock::new(),
             host: OnceLock::new(),

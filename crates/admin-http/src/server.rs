@@ -227,7 +227,7 @@ async fn admit(
     let has_credentials = request.headers().contains_key(header::AUTHORIZATION) || console::is_login(&request);
     let refusal_time = pages.node.get().filter(|_| has_credentials).map(|node| node.logins.refusal_time());
     // The answer to a change may carry settled messages, and operators need the metrics most when memory is full.
-    let may_refuse_answer = request.method().is_safe() && request.uri().path() != "/metrics";
+    let may_refuse_answer = request.method().is_safe() && !request.uri().path().starts_with("/metrics");
     let mut response = client.connection.serve(next.run(request)).await.unwrap_or_else(|| {
         let why = "too many requests of this client are waiting; try again later";
         Refused::new(StatusCode::SERVICE_UNAVAILABLE, why).into_response()

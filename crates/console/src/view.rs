@@ -61,7 +61,7 @@ pub struct Visit<'a> {
     /// Milliseconds since 1970.
     pub now_ms: u64,
     pub listeners: &'a [ListenerShape],
-    pub cluster_id: &'a str,
+    pub cluster_name: &'a str,
 }
 
 /// The answer to a visit.

@@ -278,4 +278,20 @@ pub struct Activity {
     pub dropped: u64,
     /// Requests for one message that found none.
     pub empty_polls: u64,
+    /// The sum of the published bodies.
+    pub body_bytes: u64,
+    /// The publishes up to each of [`Activity::BODY_BYTES_BOUNDS`], and beyond the last bound. These counts wrap.
+    pub body_counts: [u32; Activity::BODY_BYTES_BOUNDS.len() + 1],
+}
+
+impl Activity {
+    pub const BODY_BYTES_BOUNDS: [usize; 8] =
+        [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 50_000_000, 100_000_000];
+
+    #[inline]
+    pub fn count_body(&mut self, bytes: usize) {
+        let at = Activity::BODY_BYTES_BOUNDS.iter().take_while(|bound| bytes > **bound).count();
+        self.body_counts[at] = self.body_counts[at].wrapping_add(1);
+        self.body_bytes += bytes as u64;
+    }
 }

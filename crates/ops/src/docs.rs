@@ -47,6 +47,7 @@ links! {
     ENCRYPTION "encryption" "",
     EVENTS "events" "",
     GROUPS "cli" "#groups",
+    HEALTH "alerts" "#health",
     INBOUND_WEBHOOKS "inbound-webhooks" "",
     LINKS "two-sites" "",
     LINK_CHECKS "verify-links" "",

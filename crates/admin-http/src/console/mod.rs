@@ -148,6 +148,7 @@ impl HttpExchange<'_> {
             let next = if ended.is_ok() { LOGIN.to_owned() } else { format!("{LOGIN}?after=unstored-logout") };
             return Ok(self.redirect_with(&next, &name, "", 0));
         }
+        let cluster_name = backend.host.outlet().cluster_name();
         let visit = Visit {
             backend: &backend,
             look,
@@ -158,7 +159,7 @@ impl HttpExchange<'_> {
             form,
             now_ms: node.clock.now().wall_ms,
             listeners: pages.listeners.get().map_or(&[], Vec::as_slice),
-            cluster_id: &pages.about.cluster_id,
+            cluster_name: &cluster_name,
         };
         Ok(match pages.turn(head).await?.run(console::serve(visit)).await {
             Outcome::Page { html, error } => (error.map_or(StatusCode::OK, status_of), Html(html)).into_response(),

@@ -2,12 +2,13 @@
 //! Keeps `docs/user/metrics.md` and the Grafana dashboard in step with the metrics of the node and of all heads.
 
 use super::{amqp, kafka, mqtt, rocketmq};
-use crate::exporter::{Exporter, Scrape};
+use crate::exporter::{Counted, Exporter, Scrape};
 use contract::Head;
 use contract::settings::{Declaration, Value, Values};
 use kernel::shard::ShardStats;
 use ops::Metrics;
 use ops::metrics::bucket::{BucketMetrics, Prices};
+use ops::metrics::objects::{self, Objects};
 use ops::metrics::{DiskLevels, Levels};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -42,13 +43,19 @@ fn full() -> String {
         disk: Some(DiskLevels::default()),
         ..Levels::default()
     };
+    let counted = Counted { stats: Objects::example("kafka").into(), age: Default::default() };
+    let objects = Some(&counted);
+    let scrape =
+        Scrape { metrics: &metrics, levels: &levels, host: None, series_max: 1, objects, is_per_object: false };
     let pages = [
+        objects::text(Some((&counted.stats, 0))),
+        kafka::exporter_names::text(&scrape),
         metrics.text(levels.clone()),
         kafka::metrics::tests::example(),
         crate::sql_jobs::tests::example(),
         crate::events::tests::example(),
         crate::links::tests::example(),
-        amqp::metrics::text(&metrics, &levels),
+        amqp::metrics::text(&scrape),
         mqtt::totals::text(Arc::new(vec![("/".into(), Default::default())])),
         rocketmq::census::text(Some(&rocketmq::census::tests::census(1))),
     ];
@@ -264,7 +271,9 @@ async fn families_do_not_depend_on_what_has_happened() {
     let metrics = Arc::new(Metrics::default());
     let levels = Levels::default();
     let mut fresh = metrics.text(levels.clone()).unwrap();
-    let scrape = Scrape { metrics: &metrics, levels: &levels, host: None, series_max: 1 };
+    let scrape =
+        Scrape { metrics: &metrics, levels: &levels, host: None, series_max: 1, objects: None, is_per_object: false };
+    fresh += &objects::text(None).unwrap();
     let values = Values(head_rocketmq::RocketMq::PROTOCOL.settings.iter().map(default).collect());
     for exporter in [kafka::PLUG, amqp::PLUG, mqtt::PLUG, rocketmq::PLUG].iter().filter_map(|plug| plug.exporter) {
         fresh += &exporter(&values).text(&scrape).await.unwrap();

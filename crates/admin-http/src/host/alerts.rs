@@ -16,13 +16,14 @@ use node::net::listener::local_address;
 use node::net::tls::Offer;
 use node::net::views;
 use node::settings::StorageMode;
+use node::shards::client::NoReply;
 use ops::admin::Result;
 use ops::admin::cluster::ShardWord;
 use ops::admin::host::{Host, Pending};
 use ops::alerts::{Assignment, Board, NodeDetails, Outlet, Post, Watch};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 use tokio::time::{Interval, MissedTickBehavior, timeout};
@@ -38,6 +39,7 @@ const VIEWS_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub struct NodeOutlet {
     node: Arc<Node>,
+    pages: Weak<Pages>,
     board: Mutex<Board>,
     cluster_id: String,
     origin: String,
@@ -51,7 +53,7 @@ struct Throttled {
 }
 
 impl NodeOutlet {
-    pub fn new(node: &Arc<Node>, pages: &Pages) -> NodeOutlet {
+    pub fn new(node: &Arc<Node>, pages: &Arc<Pages>) -> NodeOutlet {
         let announced =
             super::nodes::describe(node).nodes.into_iter().find(|node| node.is_local).and_then(|it| it.http);
         let local = || pages.plain_http.lock().first().map(|bound| local_address(*bound).to_string());
@@ -60,7 +62,7 @@ impl NodeOutlet {
             public => public.to_owned(),
         };
         let cluster_id = pages.about.cluster_id.clone();
-        NodeOutlet { node: node.clone(), board: Mutex::default(), cluster_id, origin }
+        NodeOutlet { node: node.clone(), pages: Arc::downgrade(pages), board: Mutex::default(), cluster_id, origin }
     }
 }
 
@@ -71,6 +73,17 @@ impl Outlet for NodeOutlet {
 
     fn identity(&self) -> (&str, &str) {
         (&self.cluster_id, &self.origin)
+    }
+
+    fn cluster_name(&self) -> String {
+        about::given_name(&self.node).unwrap_or_else(|| self.cluster_id.clone())
+    }
+
+    fn details(&self) -> Pending<'_, Result<NodeDetails>> {
+        Box::pin(async {
+            let pages = self.pages.upgrade().ok_or(NoReply::Stopping)?;
+            Ok(details(&pages, &self.node).await)
+        })
     }
 
     fn seal(&self, purpose: &str, text: &str) -> Result<String> {
@@ -116,7 +129,7 @@ impl Outlet for NodeOutlet {
     }
 }
 
-/// Starts both watches, which end with the runtime. `offers` are the certificates of all listeners.
+/// Starts the watches, which end with the runtime. `offers` are the certificates of all listeners.
 pub fn start(pages: Arc<Pages>, offers: Vec<Offer>) {
     let (Some(node), Some(host), Some(id)) = (pages.node.get(), pages.host.get(), pages.node_id.get()) else { return };
     let watch = |assignment| Watch::new(host.clone(), assignment);
@@ -127,6 +140,7 @@ pub fn start(pages: Arc<Pages>, offers: Vec<Offer>) {
         pages.about.alerts_interval,
     ));
     node.runtime.spawn(watch_node(watch(Assignment::Node(id.unsigned_abs())), pages.clone(), node.clone(), offers));
+    node.runtime.spawn(super::clusters::watch(host.clone(), node.clone(), ticks(pages.about.alerts_interval)));
 }
 
 fn samples_max(node: &Node) -> usize {
@@ -169,24 +183,33 @@ async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers
     loop {
         rounds.tick().await;
         throttled.look(&node).await;
-        let log_stores = node.metrics.log_stores.seen.lock().clone();
-        let stats = about::stats(&node);
-        let has_format = node.catalog.load().format().allows(model::format::Format::V5);
         let details = NodeDetails {
-            drops: stats.values().map(|stats| stats.drops).collect(),
-            is_expiry_held: has_format.then(|| stats.values().any(|stats| stats.expiry_held)),
-            // A hung file system must not stop the other alerts.
-            disk_bytes: timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten(),
-            is_disk_full: about::is_disk_full(&pages),
-            failing_log_stores: (!log_stores.stores.is_empty()).then(|| log_stores.failing_count() as u64),
-            is_bucket_failing: node.metrics.bucket.get().is_some_and(|it| it.problem(Instant::now()).is_some()),
-            backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
-            instant_age_s: about::instant_age_s(&node),
             certificate_expiry_ms: offers.iter().filter_map(Offer::expiry_ms).min(),
-            is_unfit: node.unfitness().is_some(),
             throttled_users: throttled.users.clone(),
+            ..details(&pages, &node).await
         };
         watch.round(&details, samples_max(&node)).await;
+    }
+}
+
+async fn details(pages: &Pages, node: &Arc<Node>) -> NodeDetails {
+    // A hung file system must not stop the other alerts.
+    let disk_bytes = timeout(STORE_TIMEOUT, pages.disk.space()).await.ok().flatten();
+    let stats = about::stats(node);
+    let log_stores = node.metrics.log_stores.seen.lock().clone();
+    let bucket_problem = node.metrics.bucket.get().and_then(|bucket| bucket.problem(Instant::now()));
+    NodeDetails {
+        drops: stats.values().map(|stats| stats.drops).collect(),
+        is_expiry_held: stats.values().any(|stats| stats.expiry_held),
+        disk_bytes,
+        is_disk_full: stats.values().any(|stats| stats.storage_full),
+        log_stores,
+        bucket_problem: bucket_problem.or_else(|| about::peers(node).bucket_problem),
+        shard_problem: node.problem().or_else(|| node.peers.get()?.problem()),
+        backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
+        instant_age_s: about::instant_age_s(node),
+        is_unfit: node.unfitness().is_some(),
+        ..NodeDetails::default()
     }
 }
 

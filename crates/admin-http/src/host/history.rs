@@ -29,7 +29,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 const IDLE_LAG_INTERVAL: Duration = Duration::from_secs(60);
 /// Consumers commit for this many steps after their last read.
 const LATE_COMMIT_STEPS: u32 = 3;
-/// After a count of all lags, the next count waits this many times as long. Counting takes at most 2 % of the time.
+/// After a count of all lags, the next count waits this many times as long. Overload makes a count slow, so no
+/// pause exceeds `IDLE_LAG_INTERVAL`.
 const LAG_PAUSE_FACTOR: u32 = 50;
 
 pub struct Keeper {
@@ -105,14 +106,10 @@ impl Keeper {
             // Both outcomes make a count due.
             let _ = timeout(IDLE_LAG_INTERVAL, is_due.notified()).await;
             let began = Instant::now();
-            match sample_lags(&self.host).await {
-                Ok(()) => sleep(began.elapsed() * LAG_PAUSE_FACTOR).await,
-                // The time went into waiting for a shard, so a long pause would spare no work.
-                Err(error) => {
-                    tracing::debug!(%error, "cannot count the lag of all groups");
-                    sleep(IDLE_LAG_INTERVAL.min(began.elapsed() * LAG_PAUSE_FACTOR)).await;
-                }
+            if let Err(error) = sample_lags(&self.host).await {
+                tracing::debug!(%error, "cannot count the lag of all groups");
             }
+            sleep(IDLE_LAG_INTERVAL.min(began.elapsed() * LAG_PAUSE_FACTOR)).await;
         }
     }
 

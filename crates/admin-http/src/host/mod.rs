@@ -5,6 +5,7 @@
 //! Must not know: who calls, what the caller may do, or which head brought a dialect.
 
 pub mod alerts;
+mod clusters;
 pub mod dialects;
 mod encryption;
 pub mod history;

@@ -120,6 +120,7 @@ pub const LETTERS: Group = &[
 pub const IF_UNUSED: Group =
     &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or an exchange with bindings.")];
 pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue with messages.")];
+pub const RESOLVED: Group = &[Parameter::of::<bool>("resolved", "Lists the history: resolved alerts, latest first.")];
 pub const FORCE: Group = &[Parameter::of::<bool>("force", "Deletes the link although it has not caught up.")];
 pub const COMPARISONS: Group = &[
     Parameter::of::<u64>("id", "Fails unless this verification is still the latest one."),
@@ -152,7 +153,7 @@ pub struct Call<'a> {
 
 impl<'a> Call<'a> {
     /// Returns the call of an operation without a login. Probes add parameters of their own, which the call ignores.
-    pub fn bare(pages: &'a Pages, operation: &Operation, uri: &Uri) -> Result<Call<'a>> {
+    pub fn bare(pages: &'a Pages, admin: Option<Admin>, operation: &Operation, uri: &Uri) -> Result<Call<'a>> {
         let mut parameters = Vec::new();
         for pair in uri.query().unwrap_or_default().split('&') {
             let name = pair.split_once('=').map_or(pair, |(name, _)| name);
@@ -160,7 +161,7 @@ impl<'a> Call<'a> {
                 parameters.extend(query::read(pair, &[known.name]).map_err(AdminError::invalid)?);
             }
         }
-        Ok(Call { pages, admin: None, names: Vec::new(), parameters, body: Bytes::new() })
+        Ok(Call { pages, admin, names: Vec::new(), parameters, body: Bytes::new() })
     }
 
     pub fn new(pages: &'a Pages, admin: Admin, operation: &Operation, uri: &Uri, body: Bytes) -> Result<Call<'a>> {

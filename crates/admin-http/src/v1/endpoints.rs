@@ -59,7 +59,7 @@ use ops::admin::upgrade::Upgrade;
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Saved};
 use ops::advisor::Advice;
-use ops::alerts::{Alert, AlertRule, AlertSilence};
+use ops::alerts::{Alert, AlertRule, AlertSilence, ClusterHealth};
 use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
 use ops::log_stores::LogStores;
@@ -73,8 +73,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers 200 while the node serves clients, else 503 with the node's phase.
     ready: GET "/readyz", Ignored, [AT_HOME] -> Text =
         Ok(Text(health::readyz(call.pages, call.any_namespace()).await));
+    /// Answers `well` or `warning` with 200, and `critical` or `unknown` with 503, for the whole cluster.
+    verdict: GET "/statusz", Ignored, [] -> Text = Ok(Text(health::statusz(call.pages).await));
     /// Returns the metrics in the text format of Prometheus.
-    metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics::scrape(call.pages).await));
+    metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics::scrape(call, metrics::Form::Usual).await));
     /// Returns this document.
     openapi: GET "/v1/openapi.json", Manage, [] -> Document =
         Ok(Document(document(VERSION, call.pages.operations.iter().copied())));
@@ -86,6 +88,8 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     totals: GET "/v1/totals", Manage, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
     /// Returns the recent past of a topic, a queue or a group. A protocol, a node and the cluster need monitoring.
     history: GET "/v1/history", Manage, [NAMESPACE, SUBJECT] -> History = call.admin()?.history(&call.history()?).await;
+    /// Judges the nodes, the shards and all visible objects by the rules of alerts.
+    health: GET "/v1/health", Manage, [] -> ClusterHealth = call.admin()?.health(None).await;
     /// Lists what deserves a change, with evidence and a command for each finding.
     advice: GET "/v1/advice", Manage, [ANY_NAMESPACE, UNUSED] -> Advice =
         call.admin()?.advice(call.any_namespace(), call.parsed("unused_ms")?, &about::setup(call.pages)).await;
@@ -220,7 +224,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         loss = call.admin()?.orphans_loss(call.namespace(), call.body()?).await;
 
     /// Lists the firing alerts of all visible objects, the urgent ones first.
-    alerts: GET "/v1/alerts", Manage, [LIST] -> Page<Alert> = call.admin()?.alerts(&call.query()?);
+    alerts: GET "/v1/alerts", Manage, [RESOLVED, LIST] -> Page<Alert> = match call.flag("resolved")? {
+        true => call.admin()?.resolved_alerts(&call.query()?),
+        false => call.admin()?.alerts(&call.query()?).await,
+    };
     /// Lists the built-in and own rules of alerts.
     alert_rules: GET "/v1/alert-rules", Administer, [LIST] -> Page<AlertRule> =
         call.admin()?.alert_rules(&call.query()?);
@@ -711,7 +718,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Restores the central values of an earlier revision, as one new revision.
     roll_back_settings: POST "/v1/settings/rollback", Administer, [] (rollback: SettingsRollback) -> SettingsDiff =
         call.admin()?.roll_back_settings(&rollback).await;
-    /// Lists the consoles of other clusters.
+    /// Lists the consoles of other clusters, with the health of each cluster.
     cluster_links: GET "/v1/console/clusters", Manage, [] -> ClusterLinks = call.admin()?.cluster_links();
     /// Makes an address that logs a browser in to the console once, within a minute.
     console_login: POST "/v1/console/logins", Manage, [] (new: NewConsoleLogin) -> ConsoleLogin =

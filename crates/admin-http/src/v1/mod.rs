@@ -68,16 +68,17 @@ async fn serve(pages: &Pages, at_path: &[&Endpoint], request: Request) -> Respon
 async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Response> {
     let operation = &endpoint.operation;
     let (head, body) = request.into_parts();
+    let mut scraper = None;
     if operation.login == Login::Remote && !login::trusted_peer(&head).to_canonical().is_loopback() {
-        pages.log_in(&head).await?.require(Right::Monitor)?;
+        scraper.insert(pages.log_in(&head).await?).require(Right::Monitor)?;
     }
     let Login::Needs(right) = operation.login else {
         // A health check costs nothing and must never wait. A scrape builds a large text.
-        let _turn = match operation.login {
-            Login::Remote => Some(pages.turn_in(Pool::Metrics, &head).await?),
-            _ => None,
+        let call = Call::bare(pages, scraper, operation, &head.uri)?;
+        return match operation.login {
+            Login::Remote => pages.turn_in(Pool::Metrics, &head).await?.run((endpoint.run)(&call)).await,
+            _ => (endpoint.run)(&call).await,
         };
-        return (endpoint.run)(&Call::bare(pages, operation, &head.uri)?).await;
     };
     let admin = pages.log_in(&head).await?;
     // The check precedes the body, so that a user without the right cannot fill memory.

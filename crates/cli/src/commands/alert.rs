@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog alert` lists firing alerts, and manages rules, channels and silences.
+//! `polylog alert` lists firing and past alerts, and manages rules, channels and silences.
 //!
 //! JSON: each `list` prints the rows of `/v1` under `alerts`, `rules`, `channels` or `silences`. `channel set` prints
 //! `{"created", "secret"}`, and `silence add` prints the silence. The other commands print `{"done": [name]}`.
@@ -24,6 +24,8 @@ const SEVERITIES: [&str; 2] = ["warning", "critical"];
 pub enum AlertCommand {
     /// List the firing alerts
     List(Api),
+    /// List the alerts that have resolved, with their worst values
+    History(Api),
     /// List, set and delete rules
     #[command(subcommand)]
     Rule(RuleCommand),
@@ -163,6 +165,23 @@ impl AlertCommand {
                     remedies.iter().for_each(|address| tell!("Help: {address}"));
                 }
                 Ok(())
+            }
+            AlertCommand::History(api) => {
+                let columns = [
+                    (Text("FIRED"), "fired"),
+                    (Number("LASTED"), "lasted"),
+                    (Text("SEVERITY"), "severity"),
+                    (Text("RULE"), "rule"),
+                    (Text("AT ITS WORST"), "summary"),
+                ];
+                let mut rows = api.printed_rows("alerts", "resolved=true")?;
+                let document = json!({ "alerts": rows });
+                for row in &mut rows {
+                    let times = row["fired_ms"].as_u64().zip(row["resolved_ms"].as_u64());
+                    row["lasted"] = times.map(|(from_ms, to_ms)| age(to_ms.saturating_sub(from_ms))).into();
+                    row["fired"] = moment(&row["fired_ms"]);
+                }
+                api.print(&document, &rows, &columns)
             }
             AlertCommand::Rule(command) => command.run(),
             AlertCommand::Channel(command) => command.run(),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog doctor`: prints the advisor's findings, each with its evidence and its command.
+//! `polylog doctor`: prints the conditions of the health, and the advisor's findings with their commands.
 //!
-//! JSON: the answer of `/v1/advice`, `{findings, omitted, unchecked}`. With `--all-contexts`,
+//! JSON: the answer of `/v1/advice`, `{health, findings, omitted, unchecked}`. With `--all-contexts`,
 //! `{"contexts": [{context, advice, error}]}`.
 
 use super::flags::InNamespaces;
@@ -11,6 +11,7 @@ use crate::remote::contexts::{self, Contexts};
 use crate::terminal::output::{Output, details, plain};
 use clap::Args;
 use ops::advisor::{Advice, Finding, Gap, Severity, word};
+use ops::alerts::{AlertSeverity, HealthWord};
 use ops::text::counted;
 use ops::text::moment::read_duration_ms;
 use ops::text::shell::quoted;
@@ -76,15 +77,19 @@ impl Doctor {
 }
 
 fn is_serious(advice: &Advice) -> bool {
-    advice.findings.iter().any(|finding| finding.severity == Severity::Serious)
+    advice.health.state == HealthWord::Critical
+        || advice.findings.iter().any(|finding| finding.severity == Severity::Serious)
 }
 
 /// One paragraph for each finding, and the summary last, where a terminal leaves the reader.
 fn texts(advice: &Advice, context: Option<&str>) -> Vec<String> {
-    let count = |severity| advice.findings.iter().filter(|finding| finding.severity == severity).count() as u64;
+    let as_finding = |severity| if severity == AlertSeverity::Critical { Severity::Serious } else { Severity::Warning };
+    let reasons: Vec<_> = advice.health.reasons().into_iter().map(|(it, line)| (as_finding(it), line)).collect();
+    let severities = reasons.iter().map(|it| it.0).chain(advice.findings.iter().map(|finding| finding.severity));
+    let count = |severity| severities.clone().filter(|other| *other == severity).count() as u64;
     let warnings = counted(count(Severity::Warning), "warning");
     let notices = counted(count(Severity::Notice), "notice");
-    let mut summary = match advice.findings.is_empty() {
+    let mut summary = match advice.findings.is_empty() && reasons.is_empty() {
         true => "No findings.\n".to_owned(),
         false => format!("{} serious, {warnings}, {notices}.\n", count(Severity::Serious)),
     };
@@ -98,7 +103,13 @@ fn texts(advice: &Advice, context: Option<&str>) -> Vec<String> {
         };
         summary += &format!("{why}: {}.\n", alike.iter().map(|it| word(&it.code)).collect::<Vec<_>>().join(", "));
     }
-    advice.findings.iter().map(|finding| paragraph(finding, context)).chain([summary]).collect()
+    let conditions = reasons.iter().enumerate().map(|(at, (severity, line))| {
+        // The reasons begin with the conditions.
+        let remedy =
+            advice.health.conditions.get(at).map_or(ops::docs::HEALTH, |it| ops::docs::Link::remedy(it.series));
+        format!("{} {}\n  remedy    {}\n", word(severity), plain(line), crate::docs::address(&remedy))
+    });
+    conditions.chain(advice.findings.iter().map(|finding| paragraph(finding, context))).chain([summary]).collect()
 }
 
 fn paragraph(finding: &Finding, context: Option<&str>) -> String {

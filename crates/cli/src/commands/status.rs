@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog status`: one screen that says whether the broker is well.
 //!
-//! The verdict rests on `/readyz`, which needs no login. The other parts appear as far as the user may see them.
-//! A *problem* keeps clients from working and makes the exit code 1. A *warning* asks for attention soon.
+//! The verdict is that of `/v1/health`. `/readyz`, which needs no login, adds a node that starts or stops, and stands
+//! in for a missing verdict. A *problem* is a critical condition, and makes the exit code 1.
 //!
-//! JSON: `{well, problems, warnings, node, totals, nodes, shards, cluster}`, with null for a part that the user
+//! JSON: `{well, problems, warnings, health, node, totals, nodes, shards, cluster}`, with null for a part that the user
 //! may not see. A replicated cluster adds `peers`.
 
 use super::peers;
@@ -12,17 +12,17 @@ use crate::outcome::{CommandError, FAILED};
 use crate::remote::api::{Api, parse};
 use crate::terminal::output::{Output, age, details, plain};
 use clap::Args;
-use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, NodeWord, ShardWord};
+use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, ShardWord};
 use ops::admin::queues::Totals;
-use ops::alerts::{Alert, AlertSeries};
-use ops::api::shapes::{NodeAnswer, StorageShape};
+use ops::alerts::{AlertSeverity, ClusterHealth, HealthWord};
+use ops::api::shapes::NodeAnswer;
 use ops::peers::Peers;
 use ops::text::bytes;
 use ops::text::counted;
 use serde::Serialize;
 
-/// Less free space on the disk causes a warning.
-const DISK_FREE_PERCENT_MIN: u64 = 5;
+/// The screen shows this many problems, and as many warnings. It counts the rest.
+const REASONS_MAX: usize = 10;
 
 #[derive(Args, Debug)]
 pub struct Status {
@@ -35,6 +35,7 @@ struct Report {
     well: bool,
     problems: Vec<String>,
     warnings: Vec<String>,
+    health: Option<ClusterHealth>,
     node: Option<NodeAnswer>,
     totals: Option<Totals>,
     nodes: Option<Vec<ClusterNode>>,
@@ -51,15 +52,17 @@ impl Status {
         let readiness = api.readiness()?;
         // The line says why a starting node has no details yet.
         let is_starting = readiness.starts_with("starting:");
-        if readiness != "ready" {
-            report.problems.push(readiness);
+        let judged = api.call("health", "GET", "health", None).and_then(parse).map(|health| report.judge(health));
+        // The conditions name every cause of a degraded node.
+        if readiness != "ready" && !(judged.is_ok() && readiness.starts_with("degraded:")) {
+            report.problems.insert(0, readiness);
         }
-        if let Err(error) = report.add_details(api)
+        if let Err(error) = report.add_details(api).and(judged)
             && !is_starting
         {
             report.warnings.push(format!("details are missing: {}", error.text));
         }
-        report.judge();
+        report.well = report.problems.is_empty();
         let text = report.to_text(&api.address()?.to_string());
         Output::new(api.json).document_or_texts(&report, std::iter::once(text))?;
         if report.well { Ok(()) } else { Err(CommandError::new(FAILED, "")) }
@@ -81,73 +84,28 @@ impl Report {
         self.nodes = Some(api.rows("nodes", "")?);
         self.shards = Some(api.rows("shards", "")?);
         self.cluster = Some(parse(api.call("cluster", "GET", "cluster", None)?)?);
-        let alerts: Vec<Alert> = api.rows("alerts", "")?;
-        for Alert { name, .. } in alerts.iter().filter(|alert| alert.series == AlertSeries::LinkSplit) {
-            self.problems.push(format!("the link {name} is split; see `polylog doctor`"));
-        }
         totals
     }
 
-    fn judge(&mut self) {
-        let own_id = self.node.as_ref().map(|node| node.node_id);
-        let others = self.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| Some(node.node_id) != own_id);
-        for NodeAnswer { node_id, storage, .. } in self.node.iter().chain(others) {
-            let is_own = Some(*node_id) == own_id;
-            let disk = if is_own { "the disk".to_owned() } else { format!("the disk of node {node_id}") };
-            if let StorageShape { disk_bytes: Some(all), disk_free_bytes: Some(free), .. } = storage
-                && *free < all / 100 * DISK_FREE_PERCENT_MIN
-            {
-                self.warnings.push(format!("{disk} has only {} of {} free", bytes(*free), bytes(*all)));
-            }
-            if storage.disk_full {
-                self.problems.push(format!("{disk} is full, so publishes are refused"));
-            }
-            // `/readyz` has reported the answering node's own trouble.
-            if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.problem.as_ref()).filter(|_| !is_own) {
-                self.warnings.push(format!("the bucket fails for node {node_id}: {why}"));
+    fn judge(&mut self, health: ClusterHealth) {
+        for (severity, reason) in health.reasons() {
+            match severity {
+                AlertSeverity::Critical => self.problems.push(reason),
+                AlertSeverity::Warning => self.warnings.push(reason),
             }
         }
-        self.warnings.extend(self.cluster.iter().flat_map(|cluster| cluster.log_stores().findings));
-        for member in self.peers.iter().flat_map(|peers| &peers.members).filter(|it| it.damaged_files > Some(0)) {
-            self.warnings.push(format!("{} has found damaged files; see `polylog doctor`", member.address));
-        }
-        for id in self.cluster.iter().flat_map(|cluster| &cluster.missing_nodes) {
-            if self.nodes.iter().flatten().any(|node| node.id == *id && node.is_running() && node.reachable) {
-                self.warnings.push(format!("node {id} did not answer"));
-            }
-        }
-        for ClusterNode { id, state, reachable, .. } in self.nodes.iter().flatten() {
-            match state {
-                NodeWord::Dead => self.warnings.push(format!("node {id} fell silent")),
-                NodeWord::CutOff => self.warnings.push(format!("node {id} cannot write to the store")),
-                NodeWord::Isolated => self.warnings.push(format!("node {id} cannot reach the other nodes")),
-                NodeWord::Active | NodeWord::Draining if !reachable => {
-                    self.warnings.push(format!("node {id} is not reachable"));
-                }
-                NodeWord::Active | NodeWord::Draining | NodeWord::Drained | NodeWord::Left => {}
-            }
-        }
-        let nodes = self.nodes.as_deref().unwrap_or_default();
-        let shards = self.shards.as_deref().unwrap_or_default();
-        for pool in ops::admin::cluster::pools_without_nodes(nodes, shards) {
-            let advice = "start a node with that node.pool; other nodes serve its shards meanwhile";
-            self.warnings.push(format!("the pool {pool} has no active node: {advice}"));
-        }
-        for ClusterShard { id, state, .. } in self.shards.iter().flatten() {
-            match state {
-                ShardWord::Serving => {}
-                ShardWord::Opening | ShardWord::Releasing => self.warnings.push(format!("shard {id} is moving")),
-                ShardWord::Unowned => self.problems.push(format!("shard {id} has no owner")),
-                ShardWord::Failed => self.problems.push(format!("shard {id} failed to open; see the nodes' logs")),
-            }
-        }
-        self.well = self.problems.is_empty();
+        self.health = Some(health);
     }
 
     fn to_text(&self, address: &str) -> String {
         let mut lines = Vec::new();
-        lines.extend(self.problems.iter().map(|problem| ("problem", problem.clone())));
-        lines.extend(self.warnings.iter().map(|warning| ("warning", warning.clone())));
+        for (label, reasons) in [("problem", &self.problems), ("warning", &self.warnings)] {
+            lines.extend(reasons.iter().take(REASONS_MAX).map(|reason| (label, reason.clone())));
+            if reasons.len() > REASONS_MAX {
+                lines.push((label, format!("{} more; see `polylog doctor`", reasons.len() - REASONS_MAX)));
+            }
+        }
+        lines.extend(self.health.iter().map(|health| ("name", health.cluster_name.clone())));
         if let Some(node) = &self.node {
             lines.extend(node_lines(node));
         }
@@ -177,9 +135,13 @@ impl Report {
                 format!("{queues}, with {ready} ready, {unacknowledged} unacknowledged, {consumers}"),
             ));
         }
-        let verdict = if self.well { "well" } else { "NOT well" };
+        let verdict = match &self.health {
+            _ if !self.well => "is NOT well",
+            Some(health) if health.state != HealthWord::Well => "needs a look",
+            _ => "is well",
+        };
         let gap = if lines.is_empty() { "" } else { "\n" };
-        format!("The broker at {} is {verdict}.\n{gap}{}", plain(address), details(lines))
+        format!("The broker at {} {verdict}.\n{gap}{}", plain(address), details(lines))
     }
 }
 
@@ -216,22 +178,4 @@ fn node_lines(node: &NodeAnswer) -> Vec<(&'static str, String)> {
     lines.extend(node.memory.resident_bytes.map(|resident| ("memory", bytes(resident))));
     lines.push(("clients", counted(node.connections, "connection")));
     lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shard_without_service_is_a_problem_and_a_moving_shard_is_a_warning() {
-        let judged = |state| {
-            let shard = ClusterShard { id: 3, node: None, epoch: None, state, pinned: false, pool: None };
-            let mut report = Report { shards: Some(vec![shard]), ..Report::default() };
-            report.judge();
-            report.to_text("here")
-        };
-        assert_eq!(judged(ShardWord::Serving), "The broker at here is well.\n");
-        assert_eq!(judged(ShardWord::Opening), "The broker at here is well.\n\nwarning  shard 3 is moving\n");
-        assert_eq!(judged(ShardWord::Unowned), "The broker at here is NOT well.\n\nproblem  shard 3 has no owner\n");
-    }
 }

@@ -3,6 +3,7 @@
 //!
 //! The English evidence and remedies come from `/v1`. The Chinese sentences are built here from the same stats.
 
+use super::health;
 use crate::actions::button;
 use crate::parts::frame::Screen;
 use crate::parts::{self, Tone, text};
@@ -12,6 +13,7 @@ use icondata_lu as lu;
 use maud::{Markup, html};
 use ops::admin::Result;
 use ops::advisor::{Advice, Code, Finding, Gap, Object, ObjectKind, Severity, Unchecked, word};
+use ops::alerts::HealthWord;
 
 pub async fn show(view: &View<'_>) -> Result<Screen> {
     let advice: Advice = view.ask("advice").passing("unused_ms", "unused_ms").get().await?;
@@ -21,7 +23,8 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     );
     let command = parts::command(view.look, "polylog doctor");
     let body = html! {
-        @if advice.findings.is_empty() {
+        (health::conditions(view, &advice.health))
+        @if advice.findings.is_empty() && advice.health.state == HealthWord::Well {
             section.card.good {
                 (parts::nothing(view, lu::LuCircleCheck, ("Nothing to mend", "没有需要处理的问题"), sentence, command))
             }
@@ -32,6 +35,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         @if !advice.unchecked.is_empty() { (unchecked(view, &advice.unchecked)) }
     };
     let state = html! {
+        (health::verdict(view, advice.health.state))
         @for severity in [Severity::Serious, Severity::Warning, Severity::Notice] {
             @let count = advice.findings.iter().filter(|finding| finding.severity == severity).count();
             @let (tone, title) = look(severity);

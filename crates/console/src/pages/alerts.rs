@@ -19,15 +19,19 @@ const RULE: Words = ("Rule", "规则");
 const OBJECTS: Words = ("Objects", "对象");
 const SEVERITY: Words = ("Severity", "级别");
 const STATE: Words = ("State", "状态");
-/// The overview shows this many alerts.
-const SUMMARY_ROWS: usize = 5;
 /// A tab's id, the operation of its list, its title and its sentence.
-const TABS: [(&str, &str, Words, Words); 4] = [
+const TABS: [(&str, &str, Words, Words); 5] = [
     (
         "firing",
         "alerts",
         ("Firing", "触发中"),
         ("An alert fires while an object breaks a rule.", "对象违反规则期间，告警会持续触发。"),
+    ),
+    (
+        "history",
+        "alerts",
+        ("History", "历史"),
+        ("The history keeps 1,000 resolved alerts.", "历史中保留 1,000 条已恢复的告警。"),
     ),
     (
         "rules",
@@ -64,6 +68,12 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let ask = view.ask(operation);
     let content = match tab {
         "rules" => ask.page().await.map(|list| rules(view, &list.rows).listing(&list, html! {})),
+        "history" => {
+            let offer = parts::command(view.look, "polylog alert history");
+            let title = ("No alert has resolved yet", "还没有已恢复的告警");
+            let nothing = parts::nothing(view, lu::LuClock, title, sentence, offer);
+            ask.with("resolved", true).page().await.map(|list| history(view, &list.rows).listing(&list, nothing))
+        }
         "channels" => {
             let line = "polylog alert channel set team --kind slack";
             let nothing = nothing(lu::LuSend, ("No channels yet", "还没有通知渠道"), line);
@@ -83,13 +93,6 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("alerts", view.t(("Alerts", "告警")), body).state(view.t(sentence)).buttons(create))
 }
 
-/// The most urgent alerts, for the overview.
-pub fn summary(view: &View) -> Markup {
-    let all = html! { a href=(view.link("alerts", &[])) { (view.t(("All alerts", "全部告警"))) } };
-    let table = firing(view, &view.alerts[..view.alerts.len().min(SUMMARY_ROWS)]);
-    html! { @if !view.alerts.is_empty() { (parts::card(view.t(("Firing alerts", "触发中的告警")), all, html! { (table) })) } }
-}
-
 /// Warns above the firing alerts if nobody may hear of them.
 async fn problem(view: &View<'_>, tab: &str) -> Markup {
     if tab != "firing" || !view.backend.allows("alert_channels") {
@@ -106,20 +109,33 @@ async fn problem(view: &View<'_>, tab: &str) -> Markup {
     html! { p.notice.warn { (parts::icon(lu::LuTriangleAlert)) a href=(address) { (view.t(words)) } } }
 }
 
-fn firing<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
+fn history<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
+    let lasted_ms = |it: &Alert| it.resolved_ms.unwrap_or(view.now_ms).saturating_sub(it.fired_ms);
+    Table::new(view, alerts)
+        .text(("Object", "对象"), |it| object(view, it))
+        .text(("At its worst", "最严重时"), |it| cause(view, it))
+        .number(("Fired", "触发时间"), |it| text::moment(view, it.fired_ms))
+        .number(("Lasted", "持续时间"), |it| text::duration(view, lasted_ms(it)))
+        .text(SEVERITY, |it| severity(view, it.severity))
+        .text(RULE, |it| text::code(&it.rule))
+}
+
+pub fn firing<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
     let table = Table::new(view, alerts)
         .text(STATE, |it| match it.state {
             AlertState::Silenced => parts::state(Tone::Idle, view.t(("Silenced", "已静默"))),
             AlertState::Suppressed => parts::state(Tone::Idle, view.t(("Suppressed", "已抑制"))),
-            AlertState::Firing | AlertState::Resolved => severity(view, it.severity),
+            AlertState::Firing | AlertState::Resolved | AlertState::Pending => severity(view, it.severity),
         })
         .text(("Object", "对象"), |it| object(view, it))
-        .text(("Cause", "原因"), |it| detail(view, it))
+        .text(("Cause", "原因"), |it| cause(view, it))
         .text(RULE, |it| text::code(&it.rule))
         .text(("Help", "帮助"), |it| {
             html! { a href=(Link::remedy(it.series).path()) { (view.t(("Remedy", "处理方法"))) } }
         })
-        .number(("Fired", "触发时间"), |it| text::moment(view, it.fired_ms));
+        .number(("Fired", "触发时间"), |it| {
+            text::maybe((it.state != AlertState::Pending).then_some(it.fired_ms), |ms| text::moment(view, ms))
+        });
     if !view.backend.allows("add_alert_silence") {
         return table;
     }
@@ -155,6 +171,13 @@ fn object(view: &View, alert: &Alert) -> Markup {
         a href=(view.link(page, &fields)) { (text::name(&alert.name)) }
         @if let Some(other) = alert.namespace.as_ref().filter(|it| **it != view.namespace) { " " (parts::badge(other)) }
     }
+}
+
+fn cause(view: &View, alert: &Alert) -> Markup {
+    html! { div.wraps {
+        (detail(view, alert))
+        @if let Some(words) = &alert.detail { " " span.muted lang="en" { (text::long(words)) } }
+    } }
 }
 
 fn detail(view: &View, alert: &Alert) -> String {
@@ -202,6 +225,11 @@ fn detail(view: &View, alert: &Alert) -> String {
         AlertSeries::LogStoresFailing => say!(view, "Failing log stores: {value}", "{value} 个日志存储出现故障"),
         AlertSeries::BackupAge | AlertSeries::InstantAge => say!(view, "No backup for {age}", "已有 {age}没有备份"),
         AlertSeries::CertificateDaysLeft => say!(view, "Certificate has {value} d left", "证书剩余 {value} 天"),
+        AlertSeries::NodeDegraded => view.t(("The node is degraded", "节点已降级")).to_owned(),
+        AlertSeries::DamagedFiles => say!(view, "Damaged files: {value}", "{value} 个文件损坏"),
+        AlertSeries::LogStoresUnused => view.t(("The log stores are not in use yet", "日志存储尚未启用")).to_owned(),
+        AlertSeries::PoolEmpty => view.t(("Served outside its pool", "由资源池之外的节点承载")).to_owned(),
+        AlertSeries::UnreadNamespaces => say!(view, "Unchecked namespaces: {value}", "{value} 个命名空间未能检查"),
         AlertSeries::ShardZeroUnreachable => view.t(("Shard 0 is unreachable", "无法访问分片 0")).to_owned(),
     }
 }

@@ -37,7 +37,7 @@ pub fn card(view: &View, all: &LogStores) -> Markup {
 }
 
 /// `None` without log stores.
-pub fn verdict(all: &LogStores) -> Option<(Tone, Words)> {
+fn verdict(all: &LogStores) -> Option<(Tone, Words)> {
     Some(match all.state {
         LogStoresWord::Unused => return None,
         LogStoresWord::Well if all.stores.len() == 1 => (Tone::Good, ("One copy", "单副本")),

@@ -12,6 +12,7 @@ mod dead_letters;
 mod encryption;
 mod finder;
 mod groups;
+mod health;
 mod inbound;
 mod links;
 mod log_stores;

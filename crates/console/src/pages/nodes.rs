@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The nodes and shards of the cluster, each node's resources, and the verdict on their health.
 
-use super::{log_stores, peers};
+use super::{health, log_stores, peers};
 use crate::actions::button;
 use crate::parts::chart::{self, series, tile};
 use crate::parts::frame::Screen;
@@ -13,15 +13,14 @@ use maud::{Markup, html};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, NodeWord, ShardWord};
 use ops::admin::history::History;
 use ops::admin::{AdminError, Result};
-use ops::api::shapes::{BucketShape, NodeAnswer, PhaseWord};
+use ops::alerts::ClusterHealth;
+use ops::api::shapes::{BucketShape, NodeAnswer};
 use ops::log_stores::LogStores;
 use ops::peers::Peers;
 
-/// Less free space is a warning, as in `polylog status`.
-const DISK_FREE_PERCENT_MIN: u64 = 5;
 const ROWS_MAX: usize = 1_000;
 
-pub struct ClusterDetails {
+struct ClusterDetails {
     /// The nodes that answered.
     stats: Vec<NodeAnswer>,
     nodes: Vec<ClusterNode>,
@@ -30,7 +29,7 @@ pub struct ClusterDetails {
 }
 
 impl ClusterDetails {
-    pub async fn ask(view: &View<'_>) -> Result<ClusterDetails> {
+    async fn ask(view: &View<'_>) -> Result<ClusterDetails> {
         let cluster: ClusterStats = view.ask("cluster").get().await?;
         // The most shards of a cluster fill two pages.
         let mut shards = view.ask("shards").with("limit", ROWS_MAX).list::<ClusterShard>().await?;
@@ -53,67 +52,6 @@ impl ClusterDetails {
     fn peers(&self) -> Option<&Peers> {
         let local = self.stats_of(self.nodes.iter().find(|node| node.is_local)?.id)?;
         Some(&local.storage.replication).filter(|peers| peers.is_replicated())
-    }
-
-    /// Everything that is wrong, the worst first.
-    pub fn findings(&self, view: &View) -> Vec<(Tone, String)> {
-        let mut found = self.peers().map(|all| peers::findings(view, all)).unwrap_or_default();
-        for node in &self.stats {
-            let id = node.node_id;
-            found.extend(problems(view, node).into_iter().map(|(tone, problem)| match self.nodes.len() {
-                1 => (tone, problem),
-                _ => (tone, say!(view, "Node {id}: {problem}", "节点 {id}：{problem}")),
-            }));
-        }
-        for (id, (tone, word)) in self.nodes.iter().map(|node| (node.id, node_state(node))) {
-            let word = view.t(word);
-            found.push((tone, say!(view, "Node {id}: {word}", "节点 {id}：{word}")));
-        }
-        for (id, (tone, word)) in self.shards.iter().map(|shard| (shard.id, shard_state(shard))) {
-            let word = view.t(word);
-            found.push((tone, say!(view, "Shard {id}: {word}", "分片 {id}：{word}")));
-        }
-        found.extend(log_stores::verdict(&self.log_stores).map(|(tone, words)| (tone, view.t(words).to_owned())));
-        for pool in ops::admin::cluster::pools_without_nodes(&self.nodes, &self.shards) {
-            found.push((
-                Tone::Warn,
-                say!(view, "The pool {pool} has no active node.", "资源池 {pool} 没有活跃的节点。"),
-            ));
-        }
-        found.retain(|(tone, _)| matches!(tone, Tone::Bad | Tone::Warn));
-        found.sort_by_key(|(tone, _)| *tone);
-        found
-    }
-}
-
-fn problems(view: &View, node: &NodeAnswer) -> Vec<(Tone, String)> {
-    let mut found = Vec::new();
-    let storage = &node.storage;
-    if !matches!(node.phase, PhaseWord::Ready) {
-        found.push((Tone::Bad, node.phase_text.clone()));
-    }
-    if let Some(why) = storage.bucket.as_ref().and_then(|bucket| bucket.problem.as_deref()).map(text::long) {
-        found.push((Tone::Bad, say!(view, "The bucket fails: {why}", "对象存储出错：{why}")));
-    }
-    if storage.disk_full {
-        found.push((
-            Tone::Bad,
-            view.t(("The disk is full, so publishes are refused.", "磁盘已满，写入被拒绝。")).to_owned(),
-        ));
-    } else if let Some((all, free)) = storage.disk_bytes.zip(storage.disk_free_bytes)
-        && free < all / 100 * DISK_FREE_PERCENT_MIN
-    {
-        let free = ops::text::bytes(free);
-        found.push((Tone::Warn, say!(view, "The disk has only {free} free.", "磁盘仅剩 {free}。")));
-    }
-    found
-}
-
-pub fn verdict(view: &View, findings: &[(Tone, String)]) -> Markup {
-    match findings.first() {
-        None => parts::state(Tone::Good, view.t(("The broker is well", "运行正常"))),
-        Some((Tone::Bad, _)) => parts::state(Tone::Bad, view.t(("The broker has a problem", "存在故障"))),
-        Some(_) => parts::state(Tone::Warn, view.t(("The broker needs a look", "需要关注"))),
     }
 }
 
@@ -182,7 +120,9 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let answering: Vec<u32> = details.stats.iter().map(|node| node.node_id as u32).collect();
     let upgrade = super::upgrade::card(view).await?;
     let encryption = super::encryption::card(view).await?;
+    let health: ClusterHealth = view.ask("health").get().await?;
     let body = html! {
+        (health::conditions(view, &health))
         @if !is_cluster { (tiles) }
         (upgrade)
         @if let Some(all) = details.peers() { (peers::card(view, all)) }
@@ -197,7 +137,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (listeners.card(("Listeners", "监听器"), ("Clients cannot connect yet.", "客户端暂时还不能连接。")))
         (encryption)
     };
-    let state = verdict(view, &details.findings(view));
+    let state = health::verdict(view, health.state);
     Ok(Screen::new("nodes", view.t(("Nodes", "节点")), body).state(state))
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The first page: whether the broker is well, how much flows, and which objects need a look.
 
-use super::{alerts, groups, nodes, start};
+use super::{groups, health, start};
 use crate::parts::chart::{self, IN, Line, OUT, recent, series, tile_to};
 use crate::parts::frame::Screen;
 use crate::parts::table::Table;
@@ -14,6 +14,7 @@ use ops::admin::history::{Busiest, BusyKind, History};
 use ops::admin::links::shapes::{Site, SiteRole};
 use ops::admin::queues::{Queue, Totals};
 use ops::admin::topics::TopicSummary;
+use ops::alerts::ClusterHealth;
 
 const TOP_ROWS: usize = 6;
 /// A namespace with at most this many topics and queues, and this many messages, still shows how to connect a client.
@@ -24,13 +25,9 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let totals = view.ask("totals").get::<Totals>().await;
     let objects = totals.as_ref().ok().map(|totals| totals.topics + totals.queues);
     let sees_node = view.backend.allows("node");
-    let findings = if sees_node { nodes::ClusterDetails::ask(view).await?.findings(view) } else { Vec::new() };
-    let notices = html! { @for (tone, finding) in &findings {
-        @let (class, picture) = tone.parts();
-        p class={ "notice " (class) } { (parts::icon(picture)) a href=(view.link("nodes", &[])) { (finding) } }
-    } };
+    let health: ClusterHealth = view.ask("health").get().await?;
     let state = html! {
-        @if sees_node { (nodes::verdict(view, &findings)) }
+        (health::verdict(view, health.state))
         @if let Ok(Totals { topics, queues, consumers, .. }) = &totals {
             @let [topics, queues, consumers] = [topics, queues, consumers].map(|count| text::grouped(*count));
             (say!(
@@ -56,7 +53,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     } else {
         parts::or_failure(view, tops(view).await)
     };
-    let body = html! { (notices) (alerts::summary(view)) (lessons) (stats) (tops) };
+    let body = html! { (health::conditions(view, &health)) (health::other_clusters(view)) (lessons) (stats) (tops) };
     Ok(Screen::new("", view.t(("Overview", "概览")), body).state(state))
 }
 

@@ -32,17 +32,6 @@ pub fn card(view: &View, all: &Peers) -> Markup {
     parts::card(view.t(("Peers", "副本成员")), parts::state(tone, view.t(words)), body)
 }
 
-/// The verdict and the state of each member, good ones included.
-pub fn findings(view: &View, all: &Peers) -> Vec<(Tone, String)> {
-    let (tone, words) = verdict(all);
-    let mut found = vec![(tone, view.t(words).to_owned())];
-    for member in &all.members {
-        let (tone, word) = state(member);
-        found.push((tone, format!("{}: {}", member.address, view.t(word))));
-    }
-    found
-}
-
 fn verdict(all: &Peers) -> (Tone, Words) {
     match all.failure_tolerance {
         None => (Tone::Bad, ("No leader with a majority", "没有获得多数派的领导者")),

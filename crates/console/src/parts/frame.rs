@@ -207,7 +207,7 @@ fn bell(view: &View) -> Markup {
 fn sidebar(view: &View, current: &str) -> Markup {
     html! { aside #side popover {
         a.brand href=(view.link("", &[])) {
-            (logo()) span { strong { "Polylog" } small title=(view.t(("Cluster id", "集群 ID"))) { (view.cluster_id) } }
+            (logo()) span { strong { "Polylog" } small title=(view.t(("Cluster", "集群"))) { (view.cluster_name) } }
         }
         @if !view.clusters.is_empty() { details.picker {
             summary { span { (view.t(("Switch cluster", "切换集群"))) } (icon(lu::LuChevronsUpDown)) }

@@ -420,6 +420,7 @@ impl Connection {
         let request_id = publish.request_id;
         // A mandatory or traced publish gets its own batch, so the reply identifies the message.
         let is_alone = publish.method.mandatory || self.tracer.is_on;
+        self.activity.count_body(publish.content.body.len());
         self.activity.confirms_requested += u64::from(request_id.confirm.is_some());
         let goes_along = self.open.as_mut().is_some_and(|open| !is_alone && open.channel == request_id.channel);
         if !goes_along {

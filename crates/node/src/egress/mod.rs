@@ -20,7 +20,7 @@ pub use guard::{Guard, Listeners};
 pub use pool::check_authorities;
 
 use contract::service::{ANSWER_BYTES_MAX, HttpRequest, HttpResponse};
-use http::Response;
+use http::{Method, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use lookups::Lookups;
@@ -66,8 +66,20 @@ impl Client {
     /// # Errors
     /// The guard refuses an address of the host, or no status arrives in time.
     pub async fn post(self, request: HttpRequest) -> Result<HttpResponse, EgressError> {
+        self.call(Method::POST, request).await
+    }
+
+    /// Like [`Client::post`], with the method GET.
+    ///
+    /// # Errors
+    /// As for [`Client::post`].
+    pub async fn get(self, request: HttpRequest) -> Result<HttpResponse, EgressError> {
+        self.call(Method::GET, request).await
+    }
+
+    async fn call(self, method: Method, request: HttpRequest) -> Result<HttpResponse, EgressError> {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
-        let sent = timeout_at(deadline, self.send(&request)).await.map_err(|_| EgressError::Timeout)?;
+        let sent = timeout_at(deadline, self.send(&method, &request)).await.map_err(|_| EgressError::Timeout)?;
         if let Err(refusal @ EgressError::Private(_)) = &sent {
             kernel::telemetry::refusal::Requester::default().refused("an outgoing request", "egress.allow", refusal);
         }
@@ -88,9 +100,13 @@ impl Client {
         })
     }
 
-    async fn send(&self, request: &HttpRequest) -> Result<(Connection, Response<Incoming>), EgressError> {
+    async fn send(
+        &self,
+        method: &Method,
+        request: &HttpRequest,
+    ) -> Result<(Connection, Response<Incoming>), EgressError> {
         let url = Url::parse(&request.url)?;
-        let mut message = url.request(request)?;
+        let mut message = url.request(method, request)?;
         // A server may close an idle connection just as the request leaves, so a failure here earns one new connection.
         if let Some(mut connection) = self.pool.take(&url.origin)
             && connection.sender.ready().await.is_ok()
@@ -98,7 +114,7 @@ impl Client {
             match connection.sender.send_request(message).await {
                 Ok(response) => return Ok((connection, response)),
                 Err(error) if error.is_parse() => return Err(EgressError::network(&error)),
-                Err(_) => message = url.request(request)?,
+                Err(_) => message = url.request(method, request)?,
             }
         }
         let addresses = self.lookups.find(&url.origin).await?;

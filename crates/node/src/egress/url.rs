@@ -54,10 +54,10 @@ impl Url {
     }
 
     /// Builds the `POST`. The URL's user and password become the header `authorization`, unless the caller set it.
-    pub fn request(&self, wanted: &HttpRequest) -> Result<Request<Full<Bytes>>, EgressError> {
+    pub fn request(&self, method: &Method, wanted: &HttpRequest) -> Result<Request<Full<Bytes>>, EgressError> {
         let value = |text: &str| HeaderValue::from_str(text).map_err(|_| EgressError::BadHeader);
         let mut request = Request::new(Full::new(wanted.body.clone()));
-        *request.method_mut() = Method::POST;
+        *request.method_mut() = method.clone();
         let target =
             self.uri.query().map_or(self.uri.path().to_owned(), |query| format!("{}?{query}", self.uri.path()));
         *request.uri_mut() = target.parse().map_err(|_| EgressError::BadUrl)?;

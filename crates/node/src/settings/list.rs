@@ -134,7 +134,7 @@ contract::declare_settings! {
 
     #[scope(Live)]
     console_clusters: String = "console.clusters", Kind::Text, "", None,
-        "Consoles of other clusters for the sidebar's switcher, as NAME=URL with commas between them.";
+        "Consoles of other clusters for the switcher and the overview, as NAME=URL with commas between them.";
 
     sql_enabled: bool = "sql.enabled", Kind::Switch, "true", None,
         "Run the SQL worker, if its program exists. Workers on other machines need no worker here.";
@@ -169,6 +169,9 @@ contract::declare_settings! {
         "This machine's size in percent of a standard node. Twice the capacity gets twice the load.";
     cluster_name: String = "cluster.name", Kind::Text, "", None,
         "The first node stores this name in the bucket, and only nodes with the same name can join.";
+    #[scope(Live)]
+    cluster_display_name: String = "cluster.display_name", Kind::Text, "", None,
+        "The name in the console, in notifications and in metrics. Empty = cluster.name, or else the cluster's id.";
     cluster_peers: String = "cluster.peers", Kind::Text, "", Some(("peers", "HOSTS")),
         "The three or five machines that replicate the data, each as host or host:port, with commas between them. \
          cluster.bind then defaults to their port on all addresses, usually 7071.";
@@ -199,7 +202,7 @@ contract::declare_settings! {
     #[scope(Live)]
     metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max",
         Kind::Count { min: 0, max: 100_000 }, "1000", None,
-        "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";
+        "Maximum series of each metric about topics, partitions, queues or groups. Further ones are only counted.";
 
     #[scope(Restart)]
     audit_bytes_max: u64 = "audit.bytes_max", Kind::Size { min: MIB, max: TIB }, "256MiB", None,

@@ -110,7 +110,7 @@ impl Admin {
             let outcome = checkup.queues(scope).await;
             checkup.settle(outcome, &[Code::UnusedQueue]);
         }
-        Ok(checkup.report.finish())
+        Ok(Advice { health: self.health(namespace).await?, ..checkup.report.finish() })
     }
 }
 
@@ -373,6 +373,7 @@ impl Checkup<'_> {
                 self.admin.owner_of_queue(name).is_some()
                     || name.starts_with("trigger.")
                     || name.starts_with("webhook.")
+                    || name.starts_with(kernel::api::browse::TAP_PREFIX)
             };
             for stats in page.iter().filter(|it| it.consumer_count == 0 && !is_managed(&it.queue.name)) {
                 let key = Key::new(Kind::Queue, scope.ctx.namespace, stats.queue.name.clone());

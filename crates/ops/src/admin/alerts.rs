@@ -5,17 +5,18 @@
 //! Invariant: no answer, error or log line holds a channel's address or a secret that the caller gave.
 
 use super::listing::{Key, Row, Selector};
+use super::peer_requests::PeerRequest;
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use crate::alerts::store::{self, Channel, Deliveries, Stored};
 use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, Assignment, ChannelKind, ObjectKind};
-use crate::alerts::{Destination, deliver, test_notice};
+use crate::alerts::{Destination, State, deliver, test_notice};
 use kernel::auth::documents::Documents;
 use kernel::auth::registry::Change;
 use kernel::auth::{Action, Resource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_events::signature;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const RULES_MAX: usize = 200;
 const CHANNELS_MAX: usize = 16;
@@ -120,8 +121,26 @@ pub struct NewAlertSilence {
     pub comment: Option<String>,
 }
 
+/// The alerts of a node's duties. Only that node knows their latest values.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadAlerts;
+
+pub(super) type Duties = Vec<(Assignment, Vec<State>)>;
+
+impl PeerRequest for ReadAlerts {
+    const NAME: &'static str = "alerts";
+    type Answer = Duties;
+
+    /// The asking node hides what the caller may not see, as it does with the stored alerts.
+    async fn answer(&self, admin: &Admin) -> Result<Duties> {
+        admin.require(Right::Manage)?;
+        Ok(admin.host.outlet().board().lock().states())
+    }
+}
+
 impl Row for Alert {
     const PLURAL: &'static str = "alerts";
+    const ASKS_NODES: bool = true;
 }
 
 impl Row for AlertRule {
@@ -140,15 +159,57 @@ impl Admin {
     /// Lists the alerts of the objects that the caller may see, the urgent ones first. This method asks no shard.
     ///
     /// Alerts of users, nodes and shards need [`Right::Monitor`].
-    pub fn alerts(&self, query: &Query) -> Result<Page<Alert>> {
+    pub async fn alerts(&self, query: &Query) -> Result<Page<Alert>> {
+        let mut duties = ReadAlerts.answer(self).await?;
+        let mut selector = Selector::new(query)?;
+        let cluster = self.host.cluster();
+        let watcher = |state: State| match state.assignment {
+            Assignment::Node(id) => Some(id),
+            Assignment::Cluster => cluster.shards.first()?.node,
+        };
+        let watchers: BTreeSet<u32> = self.firing(duties.clone()).into_iter().filter_map(watcher).collect();
+        let mut missing_nodes = Vec::new();
+        for node in cluster.nodes.iter().filter(|node| !node.is_local && watchers.contains(&node.id)) {
+            // Every page of the console lists the alerts, and must not wait for a dead node.
+            let answer = if node.reachable { self.ask_one(node.id, &ReadAlerts).await.ok() } else { None };
+            match answer {
+                Some(theirs) => duties.extend(theirs),
+                None => missing_nodes.push(node.id),
+            }
+        }
+        for alert in self.visible_alerts(self.firing(duties))? {
+            let measure = 2 * alert.state as u64 + u64::from(alert.severity == AlertSeverity::Warning);
+            selector.offer(key(&alert, measure), alert.clone());
+        }
+        Ok(Page { missing_nodes, ..selector.finish() })
+    }
+
+    /// Lists the resolved alerts of the objects that the caller may see, the latest firing first.
+    pub fn resolved_alerts(&self, query: &Query) -> Result<Page<Alert>> {
         self.require(Right::Manage)?;
+        let states = self.host.outlet().board().lock().history(&self.documents_of_alerts());
+        let mut selector = Selector::new(query)?;
+        for alert in self.visible_alerts(states)? {
+            selector.offer(key(&alert, u64::MAX - alert.fired_ms), alert.clone());
+        }
+        Ok(selector.finish())
+    }
+
+    /// The firing alerts of the given duties, and the stored ones of all other duties.
+    pub(super) fn firing(&self, duties: Duties) -> Vec<State> {
+        let mut states = State::all(&self.documents_of_alerts());
+        states.retain(|_, state| duties.iter().all(|(assignment, _)| *assignment != state.assignment));
+        states.extend(duties.into_iter().flat_map(|(_, states)| states).map(|state| (state.id(), state)));
+        states.into_values().filter(|state| state.resolved_ms.is_none()).collect()
+    }
+
+    pub(super) fn visible_alerts(&self, states: Vec<State>) -> Result<Vec<Alert>> {
+        let mut alerts = Vec::new();
+        if states.is_empty() {
+            return Ok(alerts);
+        }
         let documents = self.documents_of_alerts();
         let now_ms = self.host.now().wall_ms;
-        let states = self.host.outlet().board().lock().firing(&documents);
-        let mut selector = Selector::new(query)?;
-        if states.is_empty() {
-            return Ok(selector.finish());
-        }
         let scopes = self.enter_each(None)?;
         let cluster = self.host.cluster();
         let scopes: BTreeMap<&str, _> = scopes.iter().map(|scope| (&*scope.name, &scope.ctx)).collect();
@@ -187,13 +248,9 @@ impl Admin {
             if let Assignment::Node(id) = state.assignment {
                 state.is_suppressed = !cluster.nodes.iter().any(|node| node.id == id && node.is_running());
             }
-            let alert = Alert::of(&state, state.is_silenced(&silences, now_ms));
-            let measure = 2 * alert.state as u64 + u64::from(alert.severity == AlertSeverity::Warning);
-            let object = &state.object;
-            let id = alert.id.clone();
-            selector.offer(Key { namespace: &object.namespace, name: &object.name, detail: &id, measure }, alert);
+            alerts.push(Alert::of(&state, state.is_silenced(&silences, now_ms)));
         }
-        Ok(selector.finish())
+        Ok(alerts)
     }
 
     pub fn alert_rules(&self, query: &Query) -> Result<Page<AlertRule>> {
@@ -233,19 +290,8 @@ impl Admin {
         if rule.built_in && rule.series != old.series {
             return Err(AdminError::invalid("a built-in rule keeps its series: add a rule with another name"));
         }
-        if matches!(rule.series, AlertSeries::LogStoresFailing | AlertSeries::InstantAge) {
-            self.require_format(model::format::Format::V4, "a rule with this series")?;
-        }
-        if matches!(
-            rule.series,
-            AlertSeries::QueueDrops
-                | AlertSeries::NodeDrops
-                | AlertSeries::ExpiryHeld
-                | AlertSeries::PeerUnhealthy
-                | AlertSeries::PeerUnavailableBytes
-                | AlertSeries::FailureTolerance
-        ) {
-            self.require_format(model::format::Format::V5, "a rule with this series")?;
+        if let Some(format) = rule.series.format() {
+            self.require_format(format, "a rule with this series")?;
         }
         if rule.pattern.is_empty() {
             return Err(AdminError::invalid("the pattern is empty; * matches every name"));
@@ -402,6 +448,10 @@ impl Admin {
         self.trusted("").requester().changed(format_args!("{} {name}", T::KIND), words);
         Ok(())
     }
+}
+
+fn key(alert: &Alert, measure: u64) -> Key<'_> {
+    Key { namespace: alert.namespace.as_deref().unwrap_or_default(), name: &alert.name, detail: &alert.id, measure }
 }
 
 fn page<T>(rows: impl IntoIterator<Item = (String, T)>, query: &Query) -> Result<Page<T>> {

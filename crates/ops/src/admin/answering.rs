@@ -2,10 +2,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Answers the requests of other nodes. This file lists every kind of request, and `peer_requests.rs` asks them.
 
+use super::alerts::ReadAlerts;
 use super::client_stats::JudgeClients;
 use super::cluster::Describe;
 use super::connections::{Close, CloseNamespace, FindConnection, ListConnections, ListConsuming};
 use super::encryption::{FindKey, FollowKeys, ReadKeys};
+use super::health::ReadHealth;
 use super::history::ReadClients;
 use super::host::Host;
 use super::peer_requests::{Envelope, PeerRequest, unreadable};
@@ -33,6 +35,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
         )+ };
     }
     one_of!(JudgeClients, Describe, ReadClients, ReadSettings, ReadUses);
+    one_of!(ReadAlerts, ReadHealth);
     one_of!(ReadKeys, FindKey, FollowKeys);
     one_of!(FetchPage, CancelQuery, RefreshFormat);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);

@@ -4,6 +4,7 @@
 //! Owns: who may get such an address, and the form of `console.clusters`. Must not know: how a code is signed.
 
 use super::{Admin, AdminError, Result, Right};
+use crate::alerts::HealthWord;
 use kernel::auth::access::{is_administrator, is_disabled};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,12 +24,16 @@ pub struct ClusterLinks {
 }
 
 /// The console of another cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterLink {
     /// The name that the switcher shows.
     pub name: String,
     /// An http or https URL without credentials.
     pub url: String,
+    /// That cluster's latest verdict on itself. The node asks as often as it evaluates the alert rules.
+    pub health: HealthWord,
+    /// The reason why the latest request brought no verdict; null without the tag `monitoring`.
+    pub error: Option<String>,
 }
 
 /// Asks for a login address.
@@ -65,8 +70,11 @@ pub fn read_clusters(text: &str) -> std::result::Result<Vec<ClusterLink>, String
         let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"))?;
         let is_plain = rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]/~".contains(&byte));
         let is_valid = is_plain && !rest.is_empty() && !rest.starts_with('/');
-        (is_valid && (1..=NAME_BYTES_MAX).contains(&name.len()))
-            .then(|| ClusterLink { name: name.to_owned(), url: url.to_owned() })
+        (is_valid && (1..=NAME_BYTES_MAX).contains(&name.len())).then(|| ClusterLink {
+            name: name.to_owned(),
+            url: url.to_owned(),
+            ..ClusterLink::default()
+        })
     };
     let wrong = "must be like \"eu=https://mq.example.com, us=…\": a short name, and a URL without a user or a query";
     entries.map(read).collect::<Option<_>>().ok_or_else(|| wrong.to_owned())
@@ -77,7 +85,16 @@ impl Admin {
         self.require(Right::Manage)?;
         let node = self.host.settings();
         let text = node.settings.iter().find(|setting| setting.name == CLUSTERS_SETTING).map_or("", |it| &it.value);
-        Ok(ClusterLinks { clusters: read_clusters(text).map_err(AdminError::unavailable)? })
+        let mut clusters = read_clusters(text).map_err(AdminError::unavailable)?;
+        let asked = self.host.outlet().board().lock().clusters.clone();
+        for link in &mut clusters {
+            if let Some(known) = asked.get(&link.url) {
+                link.health = known.clone().unwrap_or(HealthWord::Unknown);
+                // An error can name addresses of the inner network.
+                link.error = known.clone().err().filter(|_| self.has(Right::Monitor));
+            }
+        }
+        Ok(ClusterLinks { clusters })
     }
 
     /// Makes an address that logs a browser in once, within a minute.

@@ -232,8 +232,17 @@ pub struct Lags {
     pub incomplete: u64,
 }
 
+/// One group's position in one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionLag {
+    pub partition: u32,
+    pub committed_offset: u64,
+    pub lag: u64,
+}
+
 pub(super) struct Commit {
     placement: Placement,
+    partition: u32,
     pub offset: u64,
     finished_count: u64,
 }
@@ -349,15 +358,6 @@ impl Admin {
         self.trusted(namespace).requester().changed(format_args!("group {}", name.id), "resent dead letters");
         Ok(resent)
     }
-
-    /// Counts the lag of every group of the log dialect.
-    pub async fn lags(&self, namespace: &str) -> Result<Lags> {
-        let scope = self.enter(namespace)?;
-        let mut groups = self.host.log_dialect().groups(&scope).await?;
-        groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
-        let records = count_lags(&scope, &mut groups).await?;
-        Ok(Lags { incomplete: groups.iter().filter(|group| group.lag.is_none()).count() as u64, groups, records })
-    }
 }
 
 /// Returns the groups without their lags.
@@ -394,6 +394,15 @@ pub(crate) async fn count_lags(
     scope: &Scope,
     groups: &mut [GroupSummary],
 ) -> Result<BTreeMap<(Arc<str>, Arc<str>), u64>> {
+    count_partition_lags(scope, groups, |_, _, _| ()).await
+}
+
+/// Like [`count_lags`]. Also calls `visit` with each group's index, topic and position.
+pub(crate) async fn count_partition_lags(
+    scope: &Scope,
+    groups: &mut [GroupSummary],
+    mut visit: impl FnMut(usize, &Arc<str>, PartitionLag),
+) -> Result<BTreeMap<(Arc<str>, Arc<str>), u64>> {
     // Unchecked: the list of groups and `named` keep only what the caller may describe.
     let system = scope.acting_as(Principal::System);
     let mut found = Vec::new();
@@ -419,7 +428,9 @@ pub(crate) async fn count_lags(
     for (readers, stats) in by_partition.into_iter().zip(topics::describe(scope, &placements).await?) {
         let Some(stats) = stats else { continue };
         for (key, commit, at) in readers {
-            *records.entry(key.clone()).or_default() += commit.lag(scope, &stats);
+            let lag = commit.lag(scope, &stats);
+            visit(*at, &key.1, PartitionLag { partition: commit.partition, committed_offset: commit.offset, lag });
+            *records.entry(key.clone()).or_default() += lag;
             groups[*at].lag = groups[*at].lag.map(|lag| lag + commit.lag(scope, &stats));
             let age = commit.age(scope, &stats, &mut reads_left).await;
             let waiting_count = if age.is_some() { commit.lag(scope, &stats) } else { 0 };
@@ -491,7 +502,7 @@ fn named(scope: &Scope, commits: Commits) -> NamedCommits {
         let topic = catalog.by_id(&scope.ctx, topic)?;
         Some((
             (topic.name.clone(), partition),
-            Commit { placement: *topic.partitions.get(partition as usize)?, offset, finished_count },
+            Commit { placement: *topic.partitions.get(partition as usize)?, partition, offset, finished_count },
         ))
     });
     visible.collect()

@@ -36,6 +36,7 @@ pub mod exchanges;
 pub mod grants;
 pub mod groups;
 pub mod growth;
+mod health;
 pub mod history;
 pub mod host;
 pub mod inspect;

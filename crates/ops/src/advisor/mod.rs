@@ -27,6 +27,7 @@ pub mod log_stores;
 pub mod peers;
 pub mod usage;
 
+use crate::alerts::ClusterHealth;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,9 @@ pub const FINDINGS_PER_CODE_MAX: usize = 20;
 /// The findings about everything that the user may see.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Advice {
+    /// The verdict of the alert rules, as in `/v1/health`.
+    #[serde(default)]
+    pub health: ClusterHealth,
     /// The most severe finding comes first. Each code has at most 20 findings.
     pub findings: Vec<Finding>,
     /// The number of further findings, by code.

@@ -33,12 +33,16 @@ pub struct Alert {
     pub node: Option<u32>,
     /// The watched figure.
     pub series: AlertSeries,
-    /// The value at which the alert fired.
+    /// The value of the latest evaluation. A resolved alert has its worst value.
     pub value: f64,
-    /// The rule's threshold at that time.
+    /// The broker's own words about the cause, in English; null for most series.
+    pub detail: Option<String>,
+    /// The rule's threshold when the alert fired.
     pub threshold: f64,
     /// The time at which the alert fired, in Unix milliseconds.
     pub fired_ms: u64,
+    /// The time at which the alert resolved, in Unix milliseconds.
+    pub resolved_ms: Option<u64>,
 }
 
 /// The state of an alert.
@@ -51,8 +55,10 @@ pub enum AlertState {
     Silenced,
     /// The object's node or shard is lost, so nobody can judge the object.
     Suppressed,
-    /// The object keeps the rule again. Only notifications have this state.
+    /// The object keeps the rule again. Only notifications and the history have this state.
     Resolved,
+    /// A node or a shard breaks the rule now, but the rule has not fired. Only the health has this state.
+    Pending,
 }
 
 impl Alert {
@@ -78,12 +84,14 @@ impl Alert {
             value: state.value,
             threshold: state.threshold,
             fired_ms: state.fired_ms,
+            resolved_ms: state.resolved_ms,
+            detail: given(&state.object.detail),
         }
     }
 }
 
 impl State {
-    /// Says in English what fired the alert.
+    /// Says in English what is wrong.
     pub(super) fn sentence(&self) -> String {
         use AlertSeries::*;
         let object = &self.object;
@@ -115,7 +123,7 @@ impl State {
             LinkBroken => "does not work".to_owned(),
             LinkMissed => format!("lost records to the source's retention: {value}"),
             LinkIncidents => format!("has losses or divergences that nobody has accepted: {value}"),
-            LinkSplit => "joins two home sites, or a home site that has gone back in time".to_owned(),
+            LinkSplit => "is split: it joins two home sites, or a home site that has gone back in time".to_owned(),
             Orphans => format!("has records that its home site lacks: {value}"),
             ShardUnserved => "has no serving node".to_owned(),
             TakeOvers => format!("changed its owner {value} times in ten minutes"),
@@ -135,7 +143,13 @@ impl State {
             BackupAge | InstantAge => format!("has no backup of the last {value} s"),
             CertificateDaysLeft => format!("has a certificate with {value} days left"),
             ShardZeroUnreachable => "cannot reach shard 0".to_owned(),
+            NodeDegraded => "is degraded".to_owned(),
+            DamagedFiles => format!("has found damaged files: {value}"),
+            LogStoresUnused => "does not use all its log stores yet".to_owned(),
+            PoolEmpty => "is served outside its pool".to_owned(),
+            UnreadNamespaces => format!("gets no figures for the alert rules from {value} of the namespaces"),
         };
-        format!("{subject} {detail}")
+        let colon = if object.detail.is_empty() { "" } else { ": " };
+        format!("{subject} {detail}{colon}{}", object.detail)
     }
 }

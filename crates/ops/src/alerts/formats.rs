@@ -56,6 +56,7 @@ pub struct Destination {
 /// The sender, as people should see it.
 pub(super) struct Sender<'a> {
     pub cluster_id: &'a str,
+    pub cluster_name: &'a str,
     /// The console's scheme and host.
     pub origin: &'a str,
     pub now_ms: u64,
@@ -100,7 +101,10 @@ impl Destination {
                 }
                 body
             }
-            ChannelKind::Heartbeat => json!({ "type": "heartbeat", "data": { "cluster_id": sender.cluster_id } }),
+            ChannelKind::Heartbeat => {
+                let data = json!({ "cluster_id": sender.cluster_id, "cluster_name": sender.cluster_name });
+                json!({ "type": "heartbeat", "data": data })
+            }
         };
         Post { url, headers, body: body.to_string() }
     }
@@ -146,7 +150,11 @@ fn event(notice: &Notice, sender: &Sender<'_>) -> Value {
     json!({
         "type": if notice.alerts.is_empty() { "alerts.test" } else { "alerts.changed" },
         "timestamp": crate::text::moment::write_rfc3339(sender.now_ms as i64),
-        "data": { "cluster_id": sender.cluster_id, "alerts": alerts.collect::<Value>() },
+        "data": {
+            "cluster_id": sender.cluster_id,
+            "cluster_name": sender.cluster_name,
+            "alerts": alerts.collect::<Value>(),
+        },
     })
 }
 
@@ -186,11 +194,11 @@ pub(super) fn defused(text: &str) -> String {
 }
 
 fn text(notice: &Notice, sender: &Sender<'_>) -> String {
-    let Sender { cluster_id, origin, .. } = sender;
+    let Sender { cluster_name, origin, .. } = sender;
     let resolved = notice.alerts.iter().filter(|state| state.resolved_ms.is_some()).count();
     let mut lines = vec![match notice.alerts.len() {
-        0 => format!("Polylog {cluster_id}: this is a test, and the channel works."),
-        count => format!("Polylog {cluster_id}: {} firing, {resolved} resolved", count - resolved),
+        0 => format!("Polylog {cluster_name}: this is a test, and the channel works."),
+        count => format!("Polylog {cluster_name}: {} firing, {resolved} resolved", count - resolved),
     }];
     for state in notice.alerts.iter().take(LINES_MAX) {
         let word = if state.resolved_ms.is_some() { "resolved" } else { state.severity.as_str() };

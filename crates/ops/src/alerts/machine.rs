@@ -22,6 +22,8 @@ const RULE_ALERTS_MAX: SharedLimit = SharedLimit::new(100);
 const ALERTS_MAX: SharedLimit = SharedLimit::new(2_000);
 /// A longer name loses its end, and gains a hash.
 const NAME_BYTES_MAX: usize = 255;
+/// A longer detail loses its end.
+const DETAIL_BYTES_MAX: usize = 400;
 /// Further alerts leave with the next round.
 const NOTICE_ALERTS_MAX: usize = 200;
 /// The pause after a failure doubles from one round up to 32 rounds, or about five minutes.
@@ -85,6 +87,9 @@ pub struct Object {
     /// The user whose share the object's alerts take, or empty. The owner is neither stored nor part of the identity.
     #[serde(skip)]
     pub owner: String,
+    /// The cause of the present value in words, or empty. The detail is no part of the identity.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub detail: String,
 }
 
 /// One reading of a series.
@@ -116,8 +121,11 @@ pub struct State {
     pub series: AlertSeries,
     pub severity: AlertSeverity,
     pub threshold: f64,
-    /// The value that fired the alert. Later values cause no write.
+    /// The latest value, and after the resolution the worst one. A new value alone causes no write.
     pub value: f64,
+    /// The value that lay furthest beyond the threshold. Older versions store none.
+    #[serde(default)]
+    pub worst: Option<f64>,
     pub fired_ms: u64,
     pub resolved_ms: Option<u64>,
     pub is_suppressed: bool,
@@ -161,6 +169,7 @@ struct Delivery {
 pub(super) struct Machine {
     assignment: Assignment,
     now_ms: u64,
+    /// Sorted by series.
     rules: Vec<AlertRule>,
     pending: BTreeMap<Key, Pending>,
     states: BTreeMap<Key, State>,
@@ -212,7 +221,12 @@ impl Object {
             is_cut,
             topics: Some(Vec::new()),
             owner: String::new(),
+            detail: String::new(),
         }
+    }
+
+    pub(super) fn with_detail(&self, detail: &str) -> Object {
+        Object { detail: detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned(), ..self.clone() }
     }
 
     pub(super) fn owned_by(self, user: Option<&str>) -> Object {
@@ -220,7 +234,7 @@ impl Object {
     }
 
     fn identity(&self) -> Object {
-        Object { topics: None, owner: String::new(), ..self.clone() }
+        Object { topics: None, owner: String::new(), detail: String::new(), ..self.clone() }
     }
 }
 
@@ -266,6 +280,7 @@ impl Machine {
     /// Begins a round. [`Machine::observe`] and [`Machine::finish`] follow.
     pub fn begin(&mut self, now_ms: u64, mut rules: Vec<AlertRule>) {
         rules.retain(|rule| rule.enabled && rule.series.is_local() == (self.assignment != Assignment::Cluster));
+        rules.sort_by_key(|rule| rule.series);
         (self.now_ms, self.rules, self.left_out) = (now_ms, rules, 0);
         self.kept.clear();
         self.counts.clear();
@@ -280,7 +295,9 @@ impl Machine {
 
     pub fn observe(&mut self, series: AlertSeries, object: &Object, value: Value) {
         let rules = std::mem::take(&mut self.rules);
-        for rule in rules.iter().filter(|rule| rule.series == series && rule.watches(&object.namespace, &object.name)) {
+        let first = rules.partition_point(|rule| rule.series < series);
+        let of_series = rules[first..].iter().take_while(|rule| rule.series == series);
+        for rule in of_series.filter(|rule| rule.watches(&object.namespace, &object.name)) {
             let key = || (rule.name.clone(), object.identity());
             match value {
                 Value::Exactly(value) if rule.is_broken_by(value) => self.confirm(rule, object, value),
@@ -300,7 +317,12 @@ impl Machine {
     fn confirm(&mut self, rule: &AlertRule, object: &Object, value: f64) {
         let now_ms = self.now_ms;
         let key = (rule.name.clone(), object.identity());
-        if self.states.get(&key).is_some_and(|state| state.resolved_ms.is_none()) {
+        if let Some(state) = self.states.get_mut(&key).filter(|state| state.resolved_ms.is_none()) {
+            let worst = state.worst.unwrap_or(state.value);
+            state.worst = Some(if rule.below { worst.min(value) } else { worst.max(value) });
+            state.value = value;
+            // The new value may count further topics, which decide who may see it.
+            state.object = object.clone();
             self.keep(key, object);
             return;
         }
@@ -327,6 +349,7 @@ impl Machine {
             severity: rule.severity,
             threshold: rule.threshold,
             value,
+            worst: None,
             fired_ms: now_ms,
             resolved_ms: None,
             is_suppressed: false,
@@ -362,8 +385,8 @@ impl Machine {
         fits
     }
 
-    /// Ends the round: resolves or suppresses the alerts that got no confirmation.
-    pub fn finish(&mut self, sight: impl Fn(&Object) -> Sight) {
+    /// Ends the round: resolves or suppresses the alerts that got no confirmation. Returns the newly resolved ones.
+    pub fn finish(&mut self, sight: impl Fn(&Object) -> Sight) -> Vec<State> {
         let rules = &self.rules;
         let kept = &self.kept;
         // `None` stands for a confirmed alert.
@@ -372,15 +395,23 @@ impl Machine {
             true => Some(sight(&key.1)),
             false => Some(Sight::Seen),
         };
-        self.pending.retain(|key, _| matches!(verdict(key), None | Some(Sight::Skipped)));
+        // An overloaded shard misses some rounds. If each miss began the duration again, the alert would never fire.
+        self.pending.retain(|key, _| verdict(key) != Some(Sight::Seen));
+        let mut resolved = Vec::new();
         for (key, state) in self.states.iter_mut().filter(|(_, state)| state.resolved_ms.is_none()) {
             match verdict(key) {
                 None => state.is_suppressed = false,
                 Some(Sight::Skipped) => {}
                 Some(Sight::Lost) => state.is_suppressed = true,
-                Some(Sight::Seen) => (state.resolved_ms, state.is_suppressed) = (Some(self.now_ms), false),
+                Some(Sight::Seen) => {
+                    state.resolved_ms = Some(self.now_ms);
+                    state.is_suppressed = false;
+                    state.value = state.worst.unwrap_or(state.value);
+                    resolved.push(state.clone());
+                }
             }
         }
+        resolved
     }
 
     /// Returns the notifications of this round. Each channel comes with the lowest severity that the channel wants.
@@ -405,6 +436,10 @@ impl Machine {
             };
             let mut news: Vec<&State> = self.states.values().filter(is_news).collect();
             if news.is_empty() {
+                // A suppressed alert has already waited for company, and leaves as soon as its shard answers again.
+                if self.states.values().any(|state| state.is_suppressed && !state.told.contains(channel)) {
+                    self.deliveries.extend(waiting.remove_entry(channel));
+                }
                 continue;
             }
             let mut delivery = waiting.remove(channel).unwrap_or(Delivery { wait_rounds: 1, failure_count: 0 });

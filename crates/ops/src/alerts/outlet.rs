@@ -4,15 +4,20 @@
 //! Owns: the choice between memory and documents. Must not know: how a round runs.
 
 use super::formats::Post;
+use super::history::{Entries, Resolved};
 use super::machine::{Assignment, State};
 use super::metrics::{AlertLevels, Readings};
 use super::store::{Channel, Deliveries, Stored};
+use super::verdict::HealthWord;
 use crate::admin::Result;
+use crate::log_stores::NodeLogStores;
 use kernel::auth::documents::Documents;
 use kernel::auth::registry::Change;
+use kernel::telemetry::drops::Drops;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 
 type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -22,6 +27,12 @@ pub trait Outlet: Send + Sync {
 
     /// The cluster's id, and the scheme and host of the console.
     fn identity(&self) -> (&str, &str);
+
+    /// The name that the operator has given the cluster, or else its id.
+    fn cluster_name(&self) -> String;
+
+    /// The node's own facts, apart from its certificates and its throttled users.
+    fn details(&self) -> Later<'_, Result<NodeDetails>>;
 
     /// Encrypts a text with the master key. Only [`Outlet::open`] with the same `purpose` returns the text.
     fn seal(&self, purpose: &str, text: &str) -> Result<String>;
@@ -41,27 +52,57 @@ pub trait Outlet: Send + Sync {
     fn store(&self, changes: Vec<Change>) -> Later<'_, ()>;
 }
 
+/// The facts that only the node itself knows. `None` means that the node has no such part.
+#[derive(Clone, Debug, Default)]
+pub struct NodeDetails {
+    /// The free bytes and the size of the data directory's file system.
+    pub disk_bytes: Option<(u64, u64)>,
+    pub is_disk_full: bool,
+    pub bucket_problem: Option<String>,
+    /// Names the shards that are damaged, stand still or are out of reach.
+    pub shard_problem: Option<String>,
+    pub is_expiry_held: bool,
+    pub log_stores: NodeLogStores,
+    pub backup_age_s: Option<u64>,
+    pub instant_age_s: Option<u64>,
+    /// The earliest expiry among the listeners' certificates, in Unix milliseconds.
+    pub certificate_expiry_ms: Option<u64>,
+    /// The node lacks links or a current catalog.
+    pub is_unfit: bool,
+    pub throttled_users: Vec<Arc<str>>,
+    /// The drops of each shard on this node.
+    pub drops: Vec<Drops>,
+}
+
 /// The memory of this node's watches. The board is ahead of the documents while writes fail.
 #[derive(Default)]
 pub struct Board {
     pub(super) duties: BTreeMap<Assignment, Posted>,
     pub(super) deliveries: BTreeMap<String, Deliveries>,
     pub(super) outcomes: [u64; 3],
+    /// The latest verdict of each other cluster, or the reason for its lack, by the console's URL.
+    pub clusters: BTreeMap<String, std::result::Result<HealthWord, String>>,
 }
 
 #[derive(Default)]
 pub(super) struct Posted {
     pub states: Vec<State>,
+    pub unstored: Entries,
     pub readings: Vec<Readings>,
     pub left_out: u64,
 }
 
 impl Board {
-    /// The firing alerts: from memory for the duties of this node, and from the documents for all other duties.
-    pub(crate) fn firing(&self, documents: &Documents) -> Vec<State> {
-        let foreign = State::all(documents).into_values().filter(|state| !self.duties.contains_key(&state.assignment));
-        let own = self.duties.values().flat_map(|posted| posted.states.iter().cloned());
-        foreign.chain(own).filter(|state| state.resolved_ms.is_none()).collect()
+    /// The alerts of each duty of this node, with their latest values.
+    pub(crate) fn states(&self) -> Vec<(Assignment, Vec<State>)> {
+        self.duties.iter().map(|(assignment, posted)| (*assignment, posted.states.clone())).collect()
+    }
+
+    /// The resolved alerts, including those that this node has not stored yet.
+    pub(crate) fn history(&self, documents: &Documents) -> Vec<State> {
+        let mut entries = Resolved::all(documents);
+        entries.extend(self.duties.values().flat_map(|posted| posted.unstored.clone()));
+        entries.into_values().map(|Resolved(state)| state).collect()
     }
 
     /// The newer of the stored outcomes and this node's outcomes.

@@ -4,6 +4,7 @@
 //! Owns: the meaning of a threshold and of a name pattern. Must not know: where a value comes from.
 //! `deploy/prometheus/alerts.yaml` has the same built-in rules, which a test compares.
 
+use model::format::Format;
 use model::glob;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -114,6 +115,29 @@ series! {
     CertificateDaysLeft "certificate_days_left" true,
     /// 1 while a node cannot reach shard 0, whose owner evaluates the cluster's rules.
     ShardZeroUnreachable "shard_0_unreachable" true,
+    /// 1 while a node has a damaged or stalled shard, cannot reach a shard's node, or lacks most of its log stores.
+    NodeDegraded "node_degraded" true,
+    /// The damaged files that a machine of a replicated cluster has found since its start.
+    DamagedFiles "damaged_files" true,
+    /// 1 while a node's shards do not write to the log stores of its settings.
+    LogStoresUnused "log_stores_unused" true,
+    /// 1 for the first shard of a pool that has no active node.
+    PoolEmpty "pool_empty" false,
+    /// The namespaces whose objects the rules could not read, although every shard has a node.
+    UnreadNamespaces "unread_namespaces" false,
+}
+
+impl AlertSeries {
+    /// The format that a stored rule or alert of this series needs, because older versions do not know the series.
+    pub(crate) fn format(self) -> Option<Format> {
+        use AlertSeries::*;
+        match self {
+            LogStoresFailing | InstantAge => Some(Format::V4),
+            QueueDrops | NodeDrops | ExpiryHeld | PeerUnhealthy | PeerUnavailableBytes | FailureTolerance
+            | NodeDegraded | DamagedFiles | LogStoresUnused | PoolEmpty | UnreadNamespaces => Some(Format::V5),
+            _ => None,
+        }
+    }
 }
 
 /// The urgency of an alert.
@@ -255,6 +279,11 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("backup-stale", BackupAge, 900.0, 0, Warning),
         ("backup-overdue", InstantAge, 172_800.0, 0, Warning),
         ("certificate-expiring", CertificateDaysLeft, 14.0, 60, Warning),
+        ("node-degraded", NodeDegraded, 0.0, 30, Critical),
+        ("files-damaged", DamagedFiles, 0.0, 0, Warning),
+        ("log-stores-unused", LogStoresUnused, 0.0, 600, Warning),
+        ("pool-empty", PoolEmpty, 0.0, 60, Warning),
+        ("objects-unread", UnreadNamespaces, 0.0, 30, Warning),
     ];
     let rule = |(name, series, threshold, duration_s, severity): (&str, AlertSeries, f64, u64, _)| AlertRule {
         threshold,

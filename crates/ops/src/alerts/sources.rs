@@ -4,9 +4,10 @@
 //! Owns: the definition of each series, and which objects a lost shard hides. Must not know: rules.
 
 use super::machine::{Object, ObjectKind, Value};
+use super::outlet::NodeDetails;
 use super::rules::AlertSeries as Series;
 use super::trends::{DiskTrend, LOSS_MS, RecentDrops, TakeOvers};
-use crate::admin::cluster::{Cluster, NodeWord, ShardWord};
+use crate::admin::cluster::{Cluster, NodeWord, ShardWord, pools_without_nodes};
 use crate::admin::events::Census;
 use crate::admin::events::shapes::DeliveryState;
 use crate::admin::groups::{count_lags, visible_groups};
@@ -17,11 +18,10 @@ use crate::admin::sql_jobs::HomeShards;
 use crate::admin::{Result, Scope};
 use crate::history::{Arrivals, Kind};
 use crate::peers::Peers;
-use kernel::api::browse::Browse;
+use kernel::api::browse::{Browse, TAP_PREFIX};
 use kernel::telemetry::drops::{DropReason, Drops};
 use kernel::{Command, Reply};
 use model::ShardId;
-use model::format::Format;
 use model::shares::{SharedLimit, UsageByOwner};
 use sql_api::job::{self, Definition, State};
 use std::collections::BTreeSet;
@@ -39,27 +39,6 @@ const SILENCE_US: u64 = 2_000_000;
 
 /// Takes one value of one object.
 pub(super) type Observer<'a> = &'a mut (dyn FnMut(Series, &Object, Value) + Send);
-
-/// The facts that only the node itself knows. `None` means that the node has no such part.
-#[derive(Clone, Debug, Default)]
-pub struct NodeDetails {
-    /// The free bytes and the size of the data directory's file system.
-    pub disk_bytes: Option<(u64, u64)>,
-    pub is_disk_full: bool,
-    pub is_bucket_failing: bool,
-    /// `None` before format 5, because the previous version could not read a stored alert of this series.
-    pub is_expiry_held: Option<bool>,
-    pub failing_log_stores: Option<u64>,
-    pub backup_age_s: Option<u64>,
-    pub instant_age_s: Option<u64>,
-    /// The earliest expiry among the listeners' certificates, in Unix milliseconds.
-    pub certificate_expiry_ms: Option<u64>,
-    /// The node lacks links or a current catalog.
-    pub is_unfit: bool,
-    pub throttled_users: Vec<Arc<str>>,
-    /// The drops of each shard on this node.
-    pub drops: Vec<Drops>,
-}
 
 fn flag(is_so: bool) -> Value {
     Value::Exactly(u8::from(is_so).into())
@@ -90,12 +69,17 @@ pub(super) fn read_node(
         observe(Series::DiskHoursLeft, &node, disk.hours_left(now_ms, free_bytes));
     }
     observe(Series::DiskFull, &node, flag(details.is_disk_full));
-    observe(Series::BucketFailing, &node, flag(details.is_bucket_failing));
-    if let Some(is_held) = details.is_expiry_held {
-        observe(Series::ExpiryHeld, &node, flag(is_held));
-    }
-    if let Some(failing) = details.failing_log_stores {
-        observe(Series::LogStoresFailing, &node, count(failing));
+    observe(Series::ExpiryHeld, &node, flag(details.is_expiry_held));
+    let stores = &details.log_stores;
+    let store_problem = stores.problem();
+    let explained = |problem: Option<&String>| node.with_detail(problem.map_or("", String::as_str));
+    let degradation = details.shard_problem.as_ref().or(store_problem.as_ref().filter(|_| stores.is_failing()));
+    observe(Series::NodeDegraded, &explained(degradation), flag(degradation.is_some()));
+    observe(Series::BucketFailing, &explained(details.bucket_problem.as_ref()), flag(details.bucket_problem.is_some()));
+    if !stores.stores.is_empty() {
+        observe(Series::LogStoresFailing, &explained(store_problem.as_ref()), count(stores.failing_count() as u64));
+        let is_unused = stores.obstacle.is_some() || (store_problem.is_none() && !stores.waiting_shards.is_empty());
+        observe(Series::LogStoresUnused, &explained(stores.obstacle.as_ref()), flag(is_unused));
     }
     if let Some(age_s) = details.backup_age_s {
         observe(Series::BackupAge, &node, count(age_s));
@@ -133,11 +117,7 @@ fn recent_losses(
     recent: &mut RecentDrops,
 ) -> Value {
     let total = drops.filter(|(reason, _)| reason.is_loss()).map(|(_, count)| count).sum();
-    match recent.count(host.now().mono_us / 1000, object, total) {
-        // A firing alert is stored with its series, which the previous version could not read.
-        1.. if !host.catalog().format().allows(Format::V5) => Value::Unknown,
-        losses => count(losses),
-    }
+    count(recent.count(host.now().mono_us / 1000, object, total))
 }
 
 pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: Observer<'_>) {
@@ -150,16 +130,23 @@ pub(super) fn read_cluster(cluster: &Cluster, take_overs: &TakeOvers, observe: O
         observe(Series::ShardUnserved, &object, flag(!is_served(cluster, ShardId(shard.id))));
         observe(Series::TakeOvers, &object, count(take_overs.count(shard.id) as u64));
     }
+    for pool in pools_without_nodes(&cluster.nodes, &cluster.shards) {
+        let Some(first) = cluster.shards.iter().find(|shard| shard.pool.as_deref() == Some(pool)) else { continue };
+        let object = Object::new(ObjectKind::Shard, "", &first.id.to_string());
+        observe(Series::PoolEmpty, &object.with_detail(&format!("the pool {pool} has no active node")), flag(true));
+    }
 }
 
 /// Each node watches these by itself, because shard 0 may have no owner in the very case that they report.
 pub(super) fn read_own_replica(id: u32, peers: &Peers, observe: Observer<'_>) {
     let node = Object::new(ObjectKind::Node, "", &id.to_string());
     if peers.is_replicated() {
+        let node = node.with_detail(peers.outage.as_deref().unwrap_or_default());
         observe(Series::FailureTolerance, &node, count(peers.failure_tolerance.unwrap_or(0).into()));
     }
     if let Some(own) = peers.members.iter().find(|member| member.is_local) {
         observe(Series::PeerUnavailableBytes, &node, own.unavailable_bytes.map_or(Value::Unknown, count));
+        observe(Series::DamagedFiles, &node, own.damaged_files.map_or(Value::Unknown, count));
     }
 }
 
@@ -178,7 +165,8 @@ pub(super) async fn read_objects(
     observe: Observer<'_>,
 ) -> BTreeSet<(ObjectKind, String)> {
     // Any shard may hold a partition of a topic or of a group's topic.
-    let mut is_whole = cluster.shards.iter().all(|shard| is_served(cluster, ShardId(shard.id)));
+    let is_all_served = cluster.shards.iter().all(|shard| is_served(cluster, ShardId(shard.id)));
+    let mut is_whole = is_all_served;
     let catalog = host.catalog();
     let mut hidden = BTreeSet::new();
     let mut silent = BTreeSet::new();
@@ -223,6 +211,12 @@ pub(super) async fn read_objects(
     }
     for (name, _) in catalog.access.namespaces().filter(|(_, it)| lost.contains(&catalog.home_shard(it.id))) {
         hidden.extend([ObjectKind::Job, ObjectKind::Table].map(|kind| (kind, name.to_string())));
+    }
+    // An unserved shard has its own alert. A shard that only answers too late must not end all alerts in silence.
+    if let Some(own) = cluster.nodes.iter().find(|node| node.is_local && is_all_served) {
+        let unread: BTreeSet<_> = hidden.iter().map(|(_, namespace)| namespace).collect();
+        let node = Object::new(ObjectKind::Node, "", &own.id.to_string());
+        observe(Series::UnreadNamespaces, &node, count(unread.len() as u64));
     }
     hidden
 }
@@ -336,7 +330,8 @@ async fn read_queues(scope: &Scope, drops: &mut RecentDrops, observe: Observer<'
     let mut candidate_counts = UsageByOwner::new();
     let mut has_source = false;
     while let Some(page) = pager.next().await? {
-        for stats in page {
+        // The queue behind an operator's tail is meant to overflow.
+        for stats in page.iter().filter(|stats| !stats.queue.name.starts_with(TAP_PREFIX)) {
             let name = &stats.queue.name;
             let depth = &stats.depth;
             let object = Object::new(ObjectKind::Queue, &scope.name, name).owned_by(stats.queue.owner.as_deref());

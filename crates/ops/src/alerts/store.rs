@@ -8,6 +8,7 @@
 //! | `alert delivery` | the channel's name | [`Deliveries`] |
 //! | `alert silence` | the id | the silence |
 //! | `alert` | the id | [`State`] |
+//! | `alert history` | the time of the firing, and the id | a resolved [`State`], from format 5 on |
 //!
 //! Must not know: who may change a document. A reader skips a text that only a newer version understands.
 

@@ -5,6 +5,7 @@ use super::machine::{Assignment, Machine, NotifyOutcome, Object, ObjectKind, Sig
 use super::rules::{AlertRule, AlertSeries, AlertSeverity, AlertSilence, built_in_rules};
 use super::store::text_of;
 use super::trends::{DiskTrend, TakeOvers};
+use super::{history, present, sources};
 use crate::admin::cluster::{Cluster, ClusterShard, ShardWord};
 use std::collections::BTreeMap;
 
@@ -228,5 +229,44 @@ fn drops_add_up_across_a_restart_of_their_shard_until_a_quiet_hour() {
     let queue = Object::new(ObjectKind::Queue, "/", "q");
     for (minute, total, recent) in [(0, 0, 0), (1, 5, 5), (2, 0, 5), (3, 2, 7), (62, 2, 7), (63, 2, 0), (64, 3, 1)] {
         assert_eq!(drops.count(minute * 60_000, &queue, total), recent, "minute {minute}");
+    }
+}
+
+#[test]
+fn a_shard_that_misses_every_other_round_delays_no_alert() {
+    let mut world = World { sight: Sight::Lost, ..World::eager() };
+    world.rules[0].duration_ms = 6 * ROUND_MS;
+    (0..7).for_each(|step| world.round(&[("g", HIGH)][step % 2..]));
+    assert_eq!(world.machine.states().map(|state| state.fired_ms).collect::<Vec<_>>(), [70_000]);
+    (7..10).for_each(|step| world.round(&[("g", HIGH)][step % 2..]));
+    assert_eq!(world.heard(), [(90, "+g")]);
+}
+
+#[test]
+fn a_flapping_rule_pushes_only_its_own_oldest_entries_out_of_the_history() {
+    let mut world = World::eager();
+    world.round(&[("ann:g", HIGH), ("eve:g", HIGH)]);
+    let states: Vec<_> = world.machine.states().collect();
+    let resolved = (0..1_500).map(|fired_ms| super::State { fired_ms, ..states[usize::from(fired_ms > 0)].clone() });
+    let mut entries = history::Entries::new();
+    history::remember(&mut entries, resolved.collect(), &Default::default());
+    assert!(entries.values().map(|entry| entry.0.fired_ms).eq([0].into_iter().chain(501..1_500)));
+}
+
+#[test]
+fn a_shard_without_an_owner_is_critical_even_with_its_rule_off_and_a_moving_shard_is_a_warning() {
+    for (state, severity) in
+        [(ShardWord::Unowned, AlertSeverity::Critical), (ShardWord::Opening, AlertSeverity::Warning)]
+    {
+        let shard = ClusterShard { id: 0, node: None, epoch: None, state, pinned: false, pool: None };
+        let cluster = Cluster { nodes: Vec::new(), shards: vec![shard] };
+        let rules = built_in_rules().into_iter().map(|rule| AlertRule { enabled: false, ..rule });
+        let broken = present::broken_rules(rules, &cluster, 0, Assignment::Cluster, |cluster, observe| {
+            sources::read_cluster(cluster, &TakeOvers::default(), observe);
+        });
+        assert_eq!(
+            broken.iter().map(|it| (&*it.rule, it.severity)).collect::<Vec<_>>(),
+            [("shard-unserved", severity)]
+        );
     }
 }

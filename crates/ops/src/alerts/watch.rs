@@ -5,21 +5,24 @@
 //! A notification is stored after its delivery. A crash between the two repeats the notification with the same id.
 
 use super::formats::{ChannelKind, Destination, Sender};
+use super::history::{self, Entries};
 use super::machine::{Assignment, Machine, Notice, NotifyOutcome, Object, Sight, State};
 use super::metrics::Readings;
-use super::outlet::Posted;
+use super::outlet::{NodeDetails, Posted};
 use super::rules::AlertSilence;
-use super::sources::{self, NodeDetails};
+use super::sources;
 use super::store::{self, Channel, Stored};
 use super::trends::{DiskTrend, RecentDrops, TakeOvers};
 use crate::admin::host::{Host, Pending};
 use kernel::auth::registry::Change;
+use model::format::Format;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// After a walk over all objects, the next walk waits this many times as long. Walking takes at most 2 % of the time.
-const WALK_PAUSE_FACTOR: u64 = 50;
-/// A slow shard must not stop the walks for long.
-const WALK_SKIPS_MAX: u32 = 30;
+/// After a walk over all objects, one round goes without a walk for each this many values. A queue has about five.
+/// The pace must not follow the walk's time: that time grows under overload, just when alerts matter.
+const VALUES_PER_SKIP: u64 = 150_000;
+const SKIPS_MAX: u64 = 5;
 const HEARTBEAT_ROUNDS: u64 = 6;
 /// Further changes wait for the next round.
 const CHANGES_MAX: usize = 256;
@@ -36,8 +39,10 @@ pub struct Watch {
     disk: DiskTrend,
     take_overs: TakeOvers,
     drops: RecentDrops,
-    /// The monotonic time of the next walk, and the rounds since the last walk.
-    walk: (u64, u32),
+    /// The resolved alerts that the history does not hold yet.
+    unstored: Entries,
+    /// The rounds until the next walk.
+    skips_left: u64,
     /// The readings of the last walk, and the objects that the walk left out.
     walked: (Readings, u64),
 }
@@ -52,7 +57,8 @@ impl Watch {
             disk: Default::default(),
             take_overs: Default::default(),
             drops: Default::default(),
-            walk: Default::default(),
+            unstored: Entries::new(),
+            skips_left: 0,
             walked: Default::default(),
         }
     }
@@ -64,7 +70,7 @@ impl Watch {
 
     /// Gives up the duty. The next round starts from the documents.
     pub fn rest(&mut self) {
-        (self.running, self.walk, self.walked) = Default::default();
+        (self.running, self.skips_left, self.walked) = Default::default();
         self.host.outlet().board().lock().duties.remove(&self.assignment);
     }
 
@@ -103,45 +109,67 @@ impl Watch {
         }
         let left_out = machine.left_out;
         let mut hidden = None;
-        self.walk.1 += 1;
-        if self.assignment == Assignment::Cluster && (now.mono_us >= self.walk.0 || self.walk.1 > WALK_SKIPS_MAX) {
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
+        } else if self.assignment == Assignment::Cluster {
             let mut readings = Readings::default();
+            let mut value_count = 0;
             let mut observe = |series, object: &Object, value| {
+                value_count += 1;
                 machine.observe(series, object, value);
                 readings.add(series, object, value, samples_max);
             };
             let lost = sources::read_objects(&host, &cluster, &mut self.drops, &mut observe).await;
-            // With a lost shard, the time went into waiting, so a pause would spare no work.
-            let took_us = if lost.is_empty() { host.now().mono_us.saturating_sub(now.mono_us) } else { 0 };
-            self.walk = (now.mono_us + took_us * WALK_PAUSE_FACTOR, 0);
+            self.skips_left = if lost.is_empty() { SKIPS_MAX.min(value_count / VALUES_PER_SKIP) } else { 0 };
             (self.walked, hidden) = ((readings, machine.left_out - left_out), Some(lost));
         }
-        machine.finish(|object| match &hidden {
+        let resolved = machine.finish(|object| match &hidden {
             _ if object.namespace.is_empty() => Sight::Seen,
             None => Sight::Skipped,
             Some(hidden) if hidden.contains(&(object.kind, object.namespace.clone())) => Sight::Lost,
             Some(_) => Sight::Seen,
         });
-        let mut changes = self.notify(&mut machine).await;
-        let states: Vec<State> = machine.states().cloned().collect();
-        let mut stored = State::all(&host.catalog().access.documents);
-        stored.retain(|_, state| machine.owns(state));
-        for state in &states {
-            // A number may read back a little off, so only the fields that change are compared.
-            let story = |it: &State| (it.fired_ms, it.resolved_ms, it.is_suppressed, it.told.clone());
-            if stored.remove(&state.id()).is_none_or(|stored| story(&stored) != story(state)) {
-                changes.push(state.put(&state.id()));
-            }
-        }
-        changes.splice(0..0, stored.keys().map(|id| State::remove(id)));
-        changes.truncate(CHANGES_MAX);
-        let readings = vec![readings, self.walked.0.clone()];
-        let posted = Posted { states, readings, left_out: left_out + self.walked.1 };
+        history::remember(&mut self.unstored, resolved, &documents);
+        // The board comes first, because a silent receiver holds up the rest of the round.
+        let posted = Posted {
+            states: machine.states().cloned().collect(),
+            unstored: self.unstored.clone(),
+            readings: vec![readings, self.walked.0.clone()],
+            left_out: left_out + self.walked.1,
+        };
         host.outlet().board().lock().duties.insert(self.assignment, posted);
+        let outcomes = self.notify(&mut machine).await;
+        let changes: Vec<_> = outcomes.into_iter().chain(self.changes(&machine)).take(CHANGES_MAX).collect();
         (self.running, self.round_count) = (Some((machine, since_ms)), self.round_count + 1);
         if !changes.is_empty() {
             host.outlet().store(changes).await;
         }
+    }
+
+    /// The changes that bring the documents up to date, the most urgent ones first.
+    fn changes(&self, machine: &Machine) -> Vec<Change> {
+        let catalog = self.host.catalog();
+        let documents = &catalog.access.documents;
+        let mut stored = State::all(documents);
+        stored.retain(|_, state| machine.owns(state));
+        let mut puts = Vec::new();
+        // The previous version could not read an alert of a newer series, so such an alert lives only in memory.
+        for state in machine.states().filter(|it| it.series.format().is_none_or(|it| catalog.format().allows(it))) {
+            // A new value alone causes no write.
+            let story = |it: &State| (it.fired_ms, it.resolved_ms, it.is_suppressed, it.told.clone());
+            if stored.remove(&state.id()).is_none_or(|stored| story(&stored) != story(state)) {
+                puts.push(state.put(&state.id()));
+            }
+        }
+        let mut changes = Vec::new();
+        if catalog.format().allows(Format::V5) {
+            changes = history::changes(&self.unstored, documents);
+            // An alert keeps its document until its entry is written, so that a crash loses no entry.
+            let later: BTreeSet<_> = self.unstored.values().skip(history::WRITES_MAX).map(|it| it.0.id()).collect();
+            stored.retain(|id, _| !later.contains(id));
+        }
+        changes.extend(stored.keys().map(|id| State::remove(id)).chain(puts));
+        changes
     }
 
     /// Posts to all channels at once, and returns the changes of their outcomes.
@@ -192,10 +220,11 @@ pub(crate) fn deliver<'a>(
 ) -> Pending<'a, Result<(), String>> {
     let outlet = host.outlet();
     let (cluster_id, origin) = outlet.identity();
+    let cluster_name = &outlet.cluster_name();
     let secrets = outlet.open(name, &channel.sealed).and_then(|pair| serde_json::from_str(&pair).ok());
     let started = secrets.map(|(url, secret)| {
         let destination = Destination { kind: channel.kind, url, secret };
-        let post = destination.post(notice, &Sender { cluster_id, origin, now_ms: host.now().wall_ms });
+        let post = destination.post(notice, &Sender { cluster_id, cluster_name, origin, now_ms: host.now().wall_ms });
         (destination, outlet.post(post))
     });
     Box::pin(async move {

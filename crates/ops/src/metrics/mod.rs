@@ -10,9 +10,11 @@
 pub mod bucket;
 pub mod departures;
 pub mod log_stores;
+pub mod objects;
 pub mod page;
 mod peers;
 mod protocol;
+pub mod rights;
 pub mod sql;
 mod text;
 pub mod tier;
@@ -272,6 +274,9 @@ pub struct ForwardLevels {
 pub struct Levels {
     pub version: &'static str,
     pub cluster_id: String,
+    /// `None` until the operator names the cluster.
+    pub cluster_name: Option<String>,
+    pub uptime_s: u64,
     pub cluster: Cluster,
     pub peers: crate::peers::Peers,
     /// The allowed stored format, and the newest format that this node reads.

@@ -9,7 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::registry::{Registry, Unit};
-use std::fmt;
+use std::fmt::{self, Write};
 
 /// Returns the text of the families that `write` puts on a page. Several such texts join into a valid page.
 ///
@@ -21,6 +21,29 @@ pub fn render(write: impl Fn(&mut Page<'_, '_>) -> fmt::Result + Send + Sync + '
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry)?;
     Ok(text)
+}
+
+/// Writes one family under its whole name, for samples whose labels [`encode_labels`] has encoded once for many
+/// families and scrapes. A name that ends in `_total` is a counter.
+///
+/// # Errors
+/// None in practice: writing to a `String` cannot fail.
+pub fn write_family<'a>(
+    out: &mut String,
+    name: &str,
+    help: &str,
+    samples: impl IntoIterator<Item = (&'a String, u64)>,
+) -> fmt::Result {
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+    samples.into_iter().try_for_each(|(labels, value)| writeln!(out, "{name}{labels} {value}"))
+}
+
+/// Returns the labels with their braces.
+pub fn encode_labels(labels: &[(&str, &str)]) -> String {
+    let escaped = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
+    format!("{{{}}}", pairs.join(","))
 }
 
 /// A label's name and value.

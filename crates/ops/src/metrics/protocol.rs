@@ -29,6 +29,8 @@ pub struct ProtocolMetrics {
     pub returned: Gauge,
     pub dropped: Gauge,
     pub empty_polls: Gauge,
+    pub body_bytes: Counter,
+    pub body_counts: [Counter; Activity::BODY_BYTES_BOUNDS.len() + 1],
     /// Bytes read from and written to sockets.
     pub received: Counter,
     pub sent: Counter,
@@ -73,6 +75,7 @@ impl ProtocolMetrics {
     }
 
     /// Replaces one session's `reported` share of the sums.
+    #[inline]
     pub fn update(&self, reported: &mut Activity, now: Activity) {
         let before = std::mem::replace(reported, now);
         self.channels.change(before.channels, now.channels);
@@ -83,6 +86,14 @@ impl ProtocolMetrics {
         self.returned.change(before.returned, now.returned);
         self.dropped.change(before.dropped, now.dropped);
         self.empty_polls.change(before.empty_polls, now.empty_polls);
+        if before.body_counts != now.body_counts {
+            self.body_bytes.add(now.body_bytes - before.body_bytes);
+            for (sum, (now, before)) in self.body_counts.iter().zip(now.body_counts.iter().zip(&before.body_counts)) {
+                if now != before {
+                    sum.add(now.wrapping_sub(*before).into());
+                }
+            }
+        }
     }
 
     /// The number of channels that have closed.

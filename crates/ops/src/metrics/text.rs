@@ -56,6 +56,9 @@ impl Scrape {
     fn node(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let version = vec![(vec![("version", self.levels.version.to_owned())], 1)];
         page.levels("build_info", Measure::Count, "Always 1; the version is the label", version)?;
+        let Levels { cluster_id, cluster_name, .. } = &self.levels;
+        let names = vec![("id", cluster_id.clone()), ("name", cluster_name.as_ref().unwrap_or(cluster_id).clone())];
+        page.levels("cluster_info", Measure::Count, "Always 1; the labels name the cluster", vec![(names, 1)])?;
         let started = one(self.levels.started_at_s);
         page.levels("start_time", Measure::Seconds, "Process start time, in Unix seconds", started)?;
         let refusals = labelled("setting", self.levels.refusals.iter().cloned());

@@ -7,9 +7,10 @@ pub(super) mod metrics;
 mod records;
 
 use crate::host::dialects::Dialect;
+use crate::metrics::{Form, scrape};
 use crate::plug::{ForeignApi, Plug};
 use crate::v1::call::ANY_NAMESPACE;
-use crate::v1::table::{Endpoint, endpoints};
+use crate::v1::table::{Endpoint, Text, endpoints};
 use dialect::AmqpDialect;
 use head_amqp::stored_policies::PolicyCache;
 use management::definitions;
@@ -28,6 +29,11 @@ pub const PLUG: Plug = Plug {
 };
 
 const ENDPOINTS: &[Endpoint] = endpoints! { |call|
+    /// Like `/metrics`, with `rabbitmq_queue_…` for each queue in place of the sums.
+    per_object_metrics: GET "/metrics/per-object", Remote, [] -> Text = Ok(Text(scrape(call, Form::PerObject).await));
+    /// Returns only `rabbitmq_detailed_queue_…`, for each queue.
+    detailed_metrics: GET "/metrics/detailed", Remote, [] -> Text =
+        Ok(Text(scrape(call, Form::Only(metrics::detailed)).await));
     /// Exports the definitions in RabbitMQ's format. The export of one namespace has no users.
     export_definitions: GET "/v1/definitions", Manage, [ANY_NAMESPACE] -> Document =
         definitions::export(call.admin()?, call.any_namespace()).await.map(Document);

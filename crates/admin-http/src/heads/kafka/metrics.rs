@@ -1,36 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The states, the members and the lag of Kafka's consumer groups on `/metrics`.
 //!
-//! Counting asks the coordinator about every group, so scrapes share a cached count and report its age.
-//!
 //! Owns: the names of these metrics and the bound on their series. Must not know: how lag is counted.
 
-use crate::exporter::{COUNT_TIME_MAX, Cache, Counted, Exporter, Scrape};
-use kernel::auth::registry::DEFAULT_NAMESPACE;
-use ops::admin::Admin;
+use crate::exporter::{Counted, Exporter, Scrape};
 use ops::admin::groups::Lags;
 use ops::admin::host::Pending;
+use ops::metrics::objects::LABEL_BYTES_MAX;
 use ops::metrics::page::{Measure, Samples, one, render};
 use std::collections::BTreeMap;
 use std::fmt;
-use tokio::time::timeout;
 
-/// A group with a longer id gets no series, because a scraper stores every label.
-const LABEL_BYTES_MAX: usize = 255;
+pub struct KafkaExporter;
 
-#[derive(Default)]
-pub struct LagExporter(Cache<Groups>);
-
-impl Exporter for LagExporter {
+impl Exporter for KafkaExporter {
     fn text<'a>(&'a self, scrape: &'a Scrape<'a>) -> Pending<'a, Result<String, fmt::Error>> {
         Box::pin(async {
-            let Some(host) = scrape.host else { return text(None) };
-            let count = async {
-                let admin = Admin::operator(host.clone(), std::net::Ipv4Addr::LOCALHOST.into());
-                let lags = timeout(COUNT_TIME_MAX, admin.lags(DEFAULT_NAMESPACE)).await.ok()?.ok()?;
-                Some(Groups::of(lags, scrape.series_max))
-            };
-            text(self.0.refresh(count).await)
+            let groups = scrape.objects.and_then(|Counted { stats, age }| {
+                Some(Counted { stats: Groups::of(stats.default_lags.as_ref()?, scrape.series_max).into(), age: *age })
+            });
+            Ok(text(groups)? + &super::exporter_names::text(scrape)?)
         })
     }
 }
@@ -50,7 +39,7 @@ struct Groups {
 }
 
 impl Groups {
-    fn of(lags: Lags, series_max: usize) -> Groups {
+    fn of(lags: &Lags, series_max: usize) -> Groups {
         let shown = lags.records.iter().filter(|((group, _), _)| group.len() <= LABEL_BYTES_MAX).take(series_max);
         let shown: Samples<u64> = shown
             .map(|((group, topic), &records)| {
@@ -116,7 +105,7 @@ pub mod tests {
             ..GroupSummary::default()
         };
         let lags = Lags { groups: vec![group], records, incomplete: 0 };
-        text(Some(Counted { stats: Groups::of(lags, 1).into(), age: Duration::ZERO }))
+        text(Some(Counted { stats: Groups::of(&lags, 1).into(), age: Duration::ZERO }))
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 pub(super) mod definitions;
 mod dialect;
+pub(super) mod exporter_names;
 mod letters;
 pub(super) mod metrics;
 mod share;
@@ -17,6 +18,6 @@ pub const PLUG: Plug = Plug {
         let dialect = KafkaDialect { node_id: node.node_id, has_bucket: node.has_bucket, default_partition_count };
         vec![Dialect::Logs(Box::new(dialect))]
     },
-    exporter: Some(|_| Box::<metrics::LagExporter>::default()),
+    exporter: Some(|_| Box::new(metrics::KafkaExporter)),
     ..Plug::NONE
 };

@@ -256,3 +256,47 @@ fn an_operator_reduces_the_write_queues_that_rocketmq_announces() {
         assert_eq!([&route["queueDatas"][0]["readQueueNums"], &route["queueDatas"][0]["writeQueueNums"]], [4, count]);
     }
 }
+
+#[test]
+fn no_look_of_an_operator_counts_as_use_or_as_traffic() {
+    let broker = Broker::start();
+    let mut kafka = Client::connect(broker.node.kafka);
+    broker.ok("PUT /v1/queues/idle.queue");
+    broker.ok(r#"POST /v1/messages {"key":"idle.queue","payload":"x"}"#);
+    for topic in ["idle.dlq", "read"] {
+        kafka.make_topic(topic);
+        kafka.produce(topic, &[b"x"]);
+    }
+    let expected = ["unused_queue idle.queue", "unused_topic idle.dlq", "unused_topic read"];
+    advice_when(&broker, "?unused_ms=5000", |advice| titles(advice)[2..] == expected);
+
+    super::console::menu_pages(&broker.node);
+    for look in [
+        "GET /v1/topics/idle.dlq/records?offset=0",
+        "GET /v1/topics/idle.dlq/records/0",
+        "GET /v1/queues/idle.queue/messages/0",
+        "GET /v1/dead-letters/letters?topic=idle.dlq",
+        "GET /v1/dead-letters/letters?queue=idle.queue",
+        r#"POST /v1/dead-letters/discard {"topic":"idle.dlq","dry_run":true}"#,
+        r#"POST /v1/search {"topic":"idle.dlq","terms":["x"]}"#,
+        r#"POST /v1/search {"queue":"idle.queue","terms":["x"]}"#,
+        r#"POST /v1/tail {"topic":"idle.dlq","last":1}"#,
+        r#"POST /v1/tail {"queue":"idle.queue"}"#,
+        r#"POST /v1/tail {"exchange":"amq.fanout"}"#,
+        r#"POST /v1/messages {"exchange":"amq.fanout","key":"","payload":"only for the tail"}"#,
+        "POST /v1/queues/idle.queue/take {}",
+        r#"POST /api/queues/%2F/idle.queue/get {"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}"#,
+        r#"PUT /v1/triggers/t {"topic":"idle.dlq","targets":[{"queue":"idle.queue"}],"dry_run":true}"#,
+    ] {
+        broker.ok(look);
+    }
+    // Once a client's later read has counted, the looks would have counted too.
+    kafka.fetch_all("read", 0);
+    let advice = advice_when(&broker, "?unused_ms=5000", |advice| !titles(advice).contains(&expected[2].to_owned()));
+    assert_eq!(titles(&advice)[2..], expected[..2]);
+    let busiest = broker.ok("GET /v1/busiest");
+    for object in busiest["objects"].as_array().unwrap() {
+        assert!(!object.to_string().contains("$tail") && (object["out_rate"] == 0.0 || object["name"] == "read"));
+    }
+    assert_eq!(broker.node.stat(r#"polylog_topic_out_records_total{vhost="/",topic="idle.dlq",shard="0"}"#), 0);
+}

@@ -294,11 +294,70 @@ fn a_take_over_repeats_nothing_and_a_node_without_its_bucket_notifies_from_memor
     receiver.expect("firing deep jobs");
     until_stored(&other, &receiver);
     until_equal(json!(["jobs"]), || column(&other.node, "alerts", "name"));
+    // Only the other node evaluates the rule, and a new value is never stored.
+    other.ok(r#"POST /v1/messages {"exchange":"","key":"jobs","payload":"x"}"#);
+    until_equal(json!([2.0]), || column(&other.node, "alerts", "value"));
 
     one.node.kill();
     receiver.expect(&format!("firing node-lost {lost}"));
     until_stored(&other, &receiver);
+    let (code, text) = cli(&other.node, "status");
+    assert!(code == 1 && text.contains(&format!("node-lost: node {lost} is lost")), "{text}");
     proxy.set(Fault::Away);
     receiver.expect(&format!("firing bucket-failing {left}"));
     assert_eq!(receiver.events().iter().filter(|event| event.ends_with("jobs")).count(), 1);
+}
+
+#[test]
+fn an_alert_follows_its_value_and_its_history_survives_a_kill() {
+    let mut broker = start();
+    let receiver = Receiver::start();
+    broker.add_user("tenant", "management", r#"{"configure":"","write":"","read":"^own$"}"#);
+    assert_eq!(cli(&broker.node, "settings set cluster.display_name=shop-eu").0, 0);
+    until(|| broker.ok("GET /v1/health")["cluster_name"] == "shop-eu");
+    receiver.subscribe(&broker, "slack", "slack", None);
+    broker.ok(r#"PUT /v1/alert-rules/deep {"series":"backlog"}"#);
+    broker.ok("PUT /v1/queues/jobs");
+    let publish = r#"POST /v1/messages {"key":"jobs","payload":"x"}"#;
+    let take = r#"POST /v1/queues/jobs/take {"settlement":"ack"}"#;
+    for (request, backlog) in [(publish, 1), (publish, 2), (take, 1)] {
+        broker.ok(request);
+        until(|| cli(&broker.node, "alert list").1.contains(&format!("has a backlog of {backlog}")));
+    }
+    until(|| receiver.got("slack").iter().any(|(_, body)| body.contains("Polylog shop-eu: 1 firing")));
+    broker.ok(take);
+    until(|| broker.ok("GET /v1/alerts?resolved=true")["total"] == 1);
+    let history = broker.ok("GET /v1/alerts?resolved=true");
+    assert!(history["alerts"][0]["resolved_ms"].as_u64() > history["alerts"][0]["fired_ms"].as_u64(), "{history}");
+    until_stored(&broker, &receiver);
+
+    broker.node.kill();
+    broker.node = Node::start_with(&broker.dir.data(), &QUICK);
+    assert_eq!(broker.ok("GET /v1/alerts?resolved=true"), history);
+    assert_eq!(broker.ok_as("tenant", "GET /v1/alerts?resolved=true")["total"], 0);
+    assert!(cli(&broker.node, "alert history").1.contains(r#"queue "jobs" has a backlog of 2"#));
+    assert!(super::console::guests_page(&broker.node, "alerts?tab=history").contains("Backlog of 2"));
+}
+
+#[test]
+fn a_slow_walk_over_all_objects_postpones_no_later_walk() {
+    let broker = start();
+    let receiver = Receiver::start();
+    broker.ok(r#"PUT /v1/topics/wide {"partition_count":1000}"#);
+    for group in 0..5 {
+        broker.ok(&format!(r#"POST /v1/groups/g{group}/reset {{"to":{{"anchor":"end"}},"topics":{{"wide":[]}}}}"#));
+    }
+    broker.ok(r#"PUT /v1/alert-rules/deep {"series":"backlog"}"#);
+    receiver.subscribe(&broker, "hook", "webhook", None);
+    // A heartbeat marks every sixth round, so the test counts rounds, however slow the machine is.
+    receiver.subscribe(&broker, "beat", "heartbeat", None);
+    for name in ["q1", "q2", "q3"] {
+        broker.ok(&format!("PUT /v1/queues/{name}"));
+        broker.ok(&format!(r#"POST /v1/messages {{"key":"{name}","payload":"x"}}"#));
+        let earlier_count = receiver.requests.lock().unwrap().len();
+        receiver.expect(&format!("firing deep {name}"));
+        let requests = receiver.requests.lock().unwrap();
+        let told_at = requests.iter().position(|(_, body)| body.contains(&format!(r#""name":"{name}""#))).unwrap();
+        assert!(told_at <= earlier_count + 1, "{name} waited for {} heartbeats", told_at - earlier_count);
+    }
 }

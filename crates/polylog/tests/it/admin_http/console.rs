@@ -12,6 +12,7 @@ use std::net::TcpStream;
 const LISTS: &[&str] = &[
     "",
     "alerts",
+    "alerts?tab=history",
     "alerts?tab=rules",
     "alerts?tab=channels",
     "alerts?tab=silences",
@@ -73,6 +74,18 @@ fn try_login(node: &Node, headers: &str, form: &str) -> Answer {
 /// The HTML of a page, as `guest` sees it.
 pub fn guests_page(node: &Node, page: &str) -> String {
     Browser::log_in(node, "guest").get(node, page).body
+}
+
+/// The pages of the console's own menu, each with its HTML.
+pub fn menu_pages(node: &Node) -> Vec<(String, String)> {
+    let browser = Browser::log_in(node, "guest");
+    let overview = browser.get(node, "").body;
+    let (_, rest) = overview.split_once(r#"<nav aria-label="Pages""#).unwrap();
+    let links = rest.split_once("</nav>").unwrap().0.split(r#"href="/console"#).skip(1);
+    let names = links.map(|link| link.split('"').next().unwrap().trim_start_matches('/'));
+    let pages: Vec<_> = names.map(|name| (name.to_owned(), browser.get(node, name).body)).collect();
+    assert!(pages.len() > 20, "{overview}");
+    pages
 }
 
 struct Browser {

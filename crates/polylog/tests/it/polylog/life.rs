@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Start, serve, stop, and start again.
 
+use crate::admin_http::console::guests_page;
+use crate::node::cluster_members::cli;
 use crate::support::kafka_client::Client;
 use crate::support::process::{Node, TestDir, refused, serve};
 use bytes::Bytes;
@@ -173,6 +175,11 @@ fn a_full_disk_refuses_appends_serves_reads_and_takes_appends_again_when_there_i
     };
     assert_eq!(code, STORAGE_ERROR);
     assert_eq!(client.fetch_all("t", 0).len(), appended);
+    for command in ["status", "doctor"] {
+        let (code, text) = cli(&node, command);
+        assert!(code == 1 && text.contains("disk-full: node 0 has a full disk"), "{text}");
+    }
+    assert!(guests_page(&node, "").contains("The broker has a problem"));
     assert_eq!(node.get("/healthz").0, 200);
 
     fs::remove_file(format!("/proc/{}/root{}", node.pid(), small.join("ballast").display())).unwrap();

@@ -60,7 +60,7 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 /// Returns the feature that a request needs, and the way around.
 fn lacked(verb: &str, path: &[&str]) -> Option<(&'static str, &'static str)> {
     Some(match (verb, path) {
-        ("PUT", ["cluster-name"]) => ("settable cluster name", "the name follows from the cluster's id"),
+        ("PUT", ["cluster-name"]) => ("settable cluster name", "use the setting cluster.display_name"),
         ("PUT", ["global-parameters", _]) => ("global parameters", "the settings file configures the node"),
         ("PUT", ["feature-flags", _, "enable"]) => ("such feature flag", "every listed flag is always on"),
         (_, ["auth", "attempts", ..]) => {

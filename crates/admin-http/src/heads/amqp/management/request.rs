@@ -46,17 +46,21 @@ impl Request<'_> {
 
     pub fn node_name(&self) -> String {
         let peers = self.pages.node.get().and_then(|node| node.peers.get());
-        peers.map_or_else(|| self.cluster_name(), |peers| self.member_name(peers.node_id().0))
+        peers.map_or_else(|| self.default_name(), |peers| self.member_name(peers.node_id().0))
     }
 
     pub fn member_name(&self, id: u32) -> String {
         match self.pages.node.get().and_then(|node| node.peers.get()) {
             Some(_) => format!("polylog-{id}@{}", self.pages.about.cluster_id),
-            None => self.cluster_name(),
+            None => self.default_name(),
         }
     }
 
     pub fn cluster_name(&self) -> String {
+        self.pages.node.get().and_then(|node| crate::about::given_name(node)).unwrap_or_else(|| self.default_name())
+    }
+
+    fn default_name(&self) -> String {
         format!("polylog@{}", self.pages.about.cluster_id)
     }
 }
