@@ -182,7 +182,10 @@ impl TransactionalProducer {
     }
 
     /// Closes all open batches, and waits until the brokers have stored them.
-    fn send(&mut self, client: &mut Client) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// As for [`TransactionalProducer::add`].
+    pub fn send(&mut self, client: &mut Client) -> Result<(), ClientError> {
         self.gathered_bytes = 0;
         let producer_id = ProducerId(self.producer_id);
         let producer_epoch = ProducerEpoch(self.epoch);

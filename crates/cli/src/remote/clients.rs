@@ -8,6 +8,7 @@ use super::kafka::{Listener, Mechanism};
 use super::mqtt;
 use super::security::{Credentials, Security};
 use crate::outcome::CommandError;
+use kafka_client::socket::Socket;
 use kafka_client::{Client, Tls};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use ops::api::shapes::ListenerShape;
@@ -46,6 +47,13 @@ impl Clients<'_> {
     pub fn mqtt(&self) -> Result<Option<mqtt::Publisher>, CommandError> {
         let Some(server) = self.server("mqtt") else { return Ok(None) };
         mqtt::Publisher::connect(&server, self.tls.as_ref(), self.plain_credentials()?, self.timeout).map(Some)
+    }
+
+    /// A socket without a login. Returns `None` if no listener fits.
+    pub fn rocketmq(&self) -> Result<Option<Socket>, CommandError> {
+        let Some(server) = self.server("rocketmq") else { return Ok(None) };
+        let socket = Socket::connect(&server, self.tls.as_ref(), self.timeout);
+        socket.map(Some).map_err(|error| CommandError::of_client(error, "the broker's RocketMQ listener"))
     }
 
     /// A user who asks for SCRAM does not want the password to travel.

@@ -10,7 +10,9 @@
 mod cluster;
 mod reader;
 mod schemas;
+mod services;
 mod shop;
+mod stock;
 
 use crate::outcome::{CommandError, NOT_FOUND};
 use crate::remote::api::{Api, NodeFlags, parse};
@@ -32,13 +34,21 @@ const PAYMENTS: &str = "demo.payments";
 const DEAD_PAYMENTS: &str = "demo.payments.dead";
 const EMAILS: &str = "demo.emails";
 const READINGS: &str = "demo.readings";
+const INVOICES: &str = "demo.invoices";
+const STOCK: &str = "demo-stock";
+const NOTICES: &str = "demo.notices";
+const BIG_ORDERS: &str = "demo-big-orders";
+const STOCKTAKING: &str = "demo-stocktaking";
+const GITHUB: &str = "demo-github";
+const COURIER: &str = "demo-courier";
+const HEAD_OFFICE: &str = "demo-head-office";
 const BILLING: &str = "demo-billing";
 const ANALYTICS: &str = "demo-analytics";
 /// The shop writes about 40 orders a second.
 const ANALYTICS_ORDERS_PER_SECOND: usize = 25;
 
 /// Kind, name and story.
-const OBJECTS: [(&str, &str, &str); 11] = [
+const OBJECTS: [(&str, &str, &str); 19] = [
     ("topic", ORDERS, "orders arrive through Kafka"),
     ("subject", ORDERS_SUBJECT, "is their JSON Schema"),
     ("topic", SHIPMENTS, "shipments are Avro, which the console decodes"),
@@ -50,6 +60,14 @@ const OBJECTS: [(&str, &str, &str); 11] = [
     ("queue", DEAD_PAYMENTS, "holds those dead letters"),
     ("queue", EMAILS, "has no consumer, so its backlog grows"),
     ("queue", READINGS, "fridges report through MQTT"),
+    ("topic", STOCK, "the warehouse reports through RocketMQ"),
+    ("topic", INVOICES, "invoices arrive in transactions"),
+    ("topic", NOTICES, "collects the shop's events"),
+    ("trigger", BIG_ORDERS, "copies the largest orders there"),
+    ("schedule", STOCKTAKING, "adds an event each minute"),
+    ("inbound-webhook", GITHUB, "would add signed events of GitHub"),
+    ("webhook", COURIER, "is paused, because its address is invented"),
+    ("link", HEAD_OFFICE, "is paused for the same reason, and so falls behind"),
 ];
 
 #[derive(Args, Debug)]
@@ -85,6 +103,7 @@ impl Demo {
         let node: NodeAnswer = parse(api.call("node", "GET", "node", None)?)?;
         let clients = self.flags.clients(&api, node.listeners)?;
         declare(&api)?;
+        services::declare(&api)?;
         let mut shop = Shop::open(&api, &clients)?;
         let readers = [
             Reader::new(clients.kafka()?, BILLING, usize::MAX),
@@ -108,7 +127,7 @@ impl Demo {
 
 fn declare(api: &Api) -> Result<(), CommandError> {
     let send = |method, path: String, body: Value| api.call(&path, method, &path, Some(&body)).map(drop);
-    for (topic, partition_count) in [(ORDERS, 3), (SHIPMENTS, 1)] {
+    for (topic, partition_count) in [(ORDERS, 3), (SHIPMENTS, 1), (STOCK, 1), (INVOICES, 1), (NOTICES, 1)] {
         if api.find::<Value>(topic, &format!("topics/{topic}"))?.is_none() {
             let settings = json!({ "retention.ms": "86400000", "retention.bytes": "8388608" });
             send(
@@ -139,7 +158,7 @@ fn declare(api: &Api) -> Result<(), CommandError> {
 fn announce(api: &Api) -> Result<(), CommandError> {
     let console = format!("{}/console", api.address()?);
     let objects = OBJECTS.map(|(kind, name, story)| json!({ "kind": kind, "name": name, "story": story }));
-    let rows = OBJECTS.map(|(kind, name, story)| format!("  {kind:8}  {name:20}  {story}"));
+    let rows = OBJECTS.map(|(kind, name, story)| format!("  {kind:15}  {name:20}  {story}"));
     let lines = ["A small shop is open:".to_owned(), String::new()].into_iter().chain(rows);
     let last = [String::new(), format!("Watch the shop at {console}. Ctrl-C closes the shop.")];
     api.report(&json!({ "console": console, "objects": objects }), lines.chain(last))
@@ -147,9 +166,12 @@ fn announce(api: &Api) -> Result<(), CommandError> {
 
 /// Deletes the groups before their topic, because a group without offsets may vanish by itself.
 fn remove(api: &Api) -> Result<(), CommandError> {
+    services::remove(api)?;
     let mut deleted = Vec::new();
     for (kind, name, _) in OBJECTS.into_iter().rev() {
-        match api.call(&format!("{kind} {name:?}"), "DELETE", &format!("{kind}s/{name}"), None) {
+        // The link has never caught up.
+        let force = if kind == "link" { "?force=true" } else { "" };
+        match api.call(&format!("{kind} {name:?}"), "DELETE", &format!("{kind}s/{name}{force}"), None) {
             Ok(_) if kind == "subject" => {
                 api.call(name, "DELETE", &format!("subjects/{name}?permanent=true"), None)?;
                 deleted.push(name.to_owned());

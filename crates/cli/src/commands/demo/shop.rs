@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The shop's publishers and its queue workers, which act once a second.
 //!
-//! Owns: the messages and their pace. A broker without an AMQP or MQTT listener gets a shop without that part.
+//! Owns: the messages and their pace. A broker without the listener of a protocol gets a shop without that part.
 
-use super::{EVENTS, ORDERS, PAYMENTS, READINGS, SHIPMENTS, schemas};
+use super::{EVENTS, INVOICES, ORDERS, PAYMENTS, READINGS, SHIPMENTS, STOCK, schemas, stock};
 use crate::now_ms;
 use crate::outcome::CommandError;
 use crate::remote::amqp::{Message, PublishError, Publisher, short};
@@ -11,8 +11,11 @@ use crate::remote::api::Api;
 use crate::remote::clients::Clients;
 use crate::remote::mqtt;
 use crate::terminal::interrupt;
+use crate::terminal::output::plain;
 use kafka_client::Client;
 use kafka_client::producer::{Acks, ProduceError, Producer, ProducerOptions};
+use kafka_client::socket::Socket;
+use kafka_client::transactions::{Outgoing, Target, TransactionalProducer};
 use model::batch::NewRecord;
 use model::compression::Compression;
 use serde_json::{Value, json};
@@ -24,6 +27,9 @@ const GOODS: [(&str, u64); 5] = [("green tea", 450), ("teapot", 2_900), ("oolong
 const FRIDGE_COUNT: u64 = 4;
 /// The worker rejects one payment in each of this many rounds.
 const REJECTION_ROUNDS: u64 = 4;
+/// A transaction stays open for this many rounds, so that the console has one to show.
+const TRANSACTION_ROUNDS: u64 = 10;
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Shop<'a> {
     api: &'a Api,
@@ -31,6 +37,10 @@ pub struct Shop<'a> {
     producer: Producer,
     amqp: Option<Publisher>,
     mqtt: Option<mqtt::Publisher>,
+    rocketmq: Option<Socket>,
+    invoicer: TransactionalProducer,
+    invoices: Target,
+    has_open_transaction: bool,
     /// Starts at the clock, so that a later run repeats no order's number.
     next_order: u64,
     shipment_schema_id: u32,
@@ -44,14 +54,31 @@ impl<'a> Shop<'a> {
         let producer = Producer::new(&mut client, topic, options)?;
         let amqp = clients.amqp()?;
         let mqtt = clients.mqtt()?;
-        for (protocol, is_missing) in [("AMQP", amqp.is_none()), ("MQTT", mqtt.is_none())] {
+        let rocketmq = clients.rocketmq()?;
+        let mut invoicer = TransactionalProducer::begin(&mut client, "demo-invoicer", TRANSACTION_TIMEOUT)?;
+        let invoices = invoicer.target(client.topic(INVOICES)?);
+        for (protocol, is_missing) in
+            [("AMQP", amqp.is_none()), ("MQTT", mqtt.is_none()), ("RocketMQ", rocketmq.is_none())]
+        {
             if is_missing {
-                tell!("polylog: the broker has no fitting {protocol} listener, so those queues stay empty");
+                tell!("polylog: the broker has no fitting {protocol} listener, so that part of the shop stays empty");
             }
         }
         let next_order = now_ms() as u64 / 10 % 1_000_000_000;
         let shipment_schema_id = schemas::register(api)?;
-        Ok(Shop { api, client, producer, amqp, mqtt, next_order, shipment_schema_id })
+        Ok(Shop {
+            api,
+            client,
+            producer,
+            amqp,
+            mqtt,
+            rocketmq,
+            invoicer,
+            invoices,
+            has_open_transaction: false,
+            next_order,
+            shipment_schema_id,
+        })
     }
 
     /// Runs until the interrupt.
@@ -64,11 +91,16 @@ impl<'a> Shop<'a> {
             self.sell(order_count)?;
             self.ship(self.next_order - 1)?;
             self.measure(round)?;
+            self.invoice(round)?;
+            self.count_stock(round);
             self.take(PAYMENTS, "reject", u64::from(round % REJECTION_ROUNDS == 0))?;
             self.take(PAYMENTS, "ack", 42)?;
             self.take(READINGS, "ack", 2 * FRIDGE_COUNT)?;
             due = (due + ROUND).max(Instant::now());
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        }
+        if self.has_open_transaction {
+            self.commit_invoices()?;
         }
         self.amqp.as_mut().map_or(Ok(()), Publisher::close)?;
         self.mqtt.as_mut().map_or(Ok(()), mqtt::Publisher::close)
@@ -108,6 +140,33 @@ impl<'a> Shop<'a> {
         let value = model::base64::write(&schemas::shipment(self.shipment_schema_id, order));
         let record = json!({ "value": value, "encoding": "base64" });
         self.api.call(SHIPMENTS, "POST", &format!("topics/{SHIPMENTS}/records"), Some(&record)).map(drop)
+    }
+
+    fn invoice(&mut self, round: u64) -> Result<(), CommandError> {
+        if self.has_open_transaction && round.is_multiple_of(TRANSACTION_ROUNDS) {
+            self.commit_invoices()?;
+        }
+        let invoice = json!({ "order": format!("order-{}", self.next_order - 1) }).to_string();
+        let record = Outgoing { timestamp_ms: now_ms(), value: Some(invoice.as_bytes()), ..Outgoing::default() };
+        self.invoicer.add(&mut self.client, self.invoices, record)?;
+        self.has_open_transaction = true;
+        Ok(self.invoicer.send(&mut self.client)?)
+    }
+
+    fn commit_invoices(&mut self) -> Result<(), CommandError> {
+        Ok(self.invoicer.commit(&mut self.client, "", &Default::default())?)
+    }
+
+    /// A RocketMQ listener with logins wants an access key, which the shop lacks. The rest of the shop goes on.
+    fn count_stock(&mut self, round: u64) {
+        let Some(socket) = &mut self.rocketmq else { return };
+        let report = |(item, price): &(&str, u64)| {
+            stock::report(socket, &json!({ "item": item, "left": 500 - (price + round) % 500 }))
+        };
+        if let Err(why) = GOODS.iter().try_for_each(report) {
+            tell!("polylog: {STOCK} gets no further messages through RocketMQ: {}", plain(&why));
+            self.rocketmq = None;
+        }
     }
 
     fn announce(&mut self, number: u64, key: &str, body: &Value) -> Result<(), CommandError> {
