@@ -65,7 +65,7 @@ pub struct Visit<'a> {
     /// The browser's time zone, or else UTC.
     pub zone: Zone,
     pub listeners: &'a [ListenerShape],
-    pub cluster_id: &'a str,
+    pub cluster_name: &'a str,
 }
 
 /// The answer to a visit.

@@ -11,6 +11,7 @@ mod clients;
 mod dead_letters;
 mod encryption;
 mod groups;
+mod health;
 mod inbound;
 mod links;
 mod log_stores;

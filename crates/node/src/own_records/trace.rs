@@ -124,7 +124,7 @@ fn span_record(
         user: who.user.map(str::to_owned),
         client: named.or_else(|| span.principal.as_ref()?.client_id().map(cut)),
         address: who.address.map(|address| address.to_string()),
-        connection: (span.connection != BROKER && who.protocol != Some("http")).then_some(span.connection.0),
+        connection: (span.connection != BROKER && !span.connection.is_internal()).then_some(span.connection.0),
         group: span.group.as_deref().filter(|_| !names_queue).map(|group| unscoped(group).0.to_owned()),
         queue: span.group.as_deref().filter(|_| names_queue).map(str::to_owned),
     };
