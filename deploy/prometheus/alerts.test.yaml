@@ -51,6 +51,7 @@ tests:
       - { series: 'polylog_disk_free_bytes{instance="d"}', values: 100+5x30 }
       - { series: 'polylog_reserve_in_use{instance="a"}', values: 1+0x30 }
       - { series: 'polylog_reserve_in_use{instance="b"}', values: 0+0x30 }
+      - { series: 'polylog_logins_failing{instance="a"}', values: 1+0x30 }
       - { series: 'polylog_bucket_failing{instance="a"}', values: 1+0x30 }
       - { series: 'polylog_peer_healthy{peer="a"}', values: 0+0x30 }
       - { series: 'polylog_peer_healthy{peer="b"}', values: 1+0x30 }
@@ -284,6 +285,12 @@ tests:
           - exp_labels: { rule: certificate-expiring, severity: warning, instance: a }
             exp_annotations: { summary: "A certificate of a has 13 days left",
               runbook_url: "https://mq/docs/user/troubleshooting.html#certificate-expiring" }
+      - alertname: PolylogLoginsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { rule: logins-failing, severity: warning, instance: a }
+            exp_annotations: { summary: "a cannot verify some logins",
+              runbook_url: "https://mq/docs/user/troubleshooting.html#logins-failing" }
       - alertname: PolylogNodeDegraded
         eval_time: 20m
         exp_alerts:

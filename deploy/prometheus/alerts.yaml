@@ -250,6 +250,13 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} has {{ $value }} days left"
           runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#certificate-expiring"
+      - alert: PolylogLoginsFailing
+        expr: polylog_logins_failing > 0
+        for: 30s
+        labels: { rule: logins-failing, severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot verify some logins"
+          runbook_url: "{{ $externalLabels.polylog_url }}/docs/user/troubleshooting.html#logins-failing"
       - alert: PolylogNodeDegraded
         expr: polylog_node_degraded > 0
         for: 30s

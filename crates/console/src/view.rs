@@ -3,12 +3,13 @@
 
 use crate::fields::Fields;
 use crate::words::{Look, Words};
+use ops::admin::capabilities::Capabilities;
 use ops::admin::consoles::ClusterLink;
 use ops::admin::host::Pending;
 use ops::admin::loss::Loss;
 use ops::admin::namespaces::Namespace;
 use ops::admin::users::User;
-use ops::admin::{AdminError, ErrorKind, Result};
+use ops::admin::{AdminError, ErrorKind, Result, Right};
 use ops::alerts::{Alert, AlertState};
 use ops::api::shapes::ListenerShape;
 use ops::text::moment::Zone;
@@ -37,8 +38,13 @@ pub struct Request {
 
 /// The operations of `/v1`, with the viewer's current rights.
 pub trait Backend: Sync {
-    /// True if the viewer's tags admit the operation. The operation may still refuse an object.
+    /// True if the viewer's tags or roles admit the operation. The operation may still refuse an object.
     fn allows(&self, operation: &str) -> bool;
+
+    /// The right that the operation demands before it looks at any object.
+    fn right(&self, operation: &str) -> Option<Right>;
+
+    fn capabilities(&self, namespace: &str) -> Capabilities;
 
     fn call(&self, request: Request) -> Pending<'_, Result<Value>>;
 
@@ -91,6 +97,7 @@ pub struct View<'a> {
     pub alerts: Vec<Alert>,
     /// The file that replaces the page, once the page's list has found `export` in the address.
     pub export: OnceLock<Outcome>,
+    capabilities: OnceLock<Capabilities>,
 }
 
 impl<'a> Deref for View<'a> {
@@ -133,6 +140,7 @@ impl<'a> View<'a> {
             clusters: Vec::new(),
             missing_nodes: Mutex::default(),
             export: OnceLock::new(),
+            capabilities: OnceLock::new(),
         };
         view.clusters = view.ask("cluster_links").rows().await.unwrap_or_default();
         let alerts = view.ask("alerts").rows::<Alert>().await;
@@ -160,6 +168,16 @@ impl<'a> View<'a> {
     pub fn fill_form(&mut self, mut values: Fields) {
         values.0.insert(0, ("step".to_owned(), "show".to_owned()));
         self.visit.form = Some(values);
+    }
+
+    /// What the viewer may see and do in the page's namespace.
+    pub fn capabilities(&self) -> &Capabilities {
+        self.capabilities.get_or_init(|| self.backend.capabilities(&self.namespace))
+    }
+
+    /// True if the viewer may run the operation on the object that `fields` describe.
+    pub fn permits(&self, operation: &str, fields: &[(&str, &str)]) -> bool {
+        self.backend.right(operation).is_some_and(|right| self.capabilities().permits(operation, right, fields))
     }
 
     pub fn t(&self, words: Words) -> &'static str {

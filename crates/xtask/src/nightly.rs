@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 914;
+const MINUTES_MAX: u64 = 929;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -86,6 +86,8 @@ fn steps() -> Vec<Step> {
         more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
         more(25, "conformance sql --release", "--rounds", 50),
         step(5, "conformance schemas --release"),
+        // Most of this time installs and starts Keycloak.
+        step(15, "conformance identity --release"),
         step(10, "conformance dapr --release"),
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),

@@ -8,6 +8,7 @@ use crate::v1::call::Call;
 use crate::v1::table::Endpoint;
 use axum::http::request::Parts;
 use console::{Backend, Request};
+use ops::admin::capabilities::Capabilities;
 use ops::admin::host::{Host, Pending};
 use ops::admin::loss::Loss;
 use ops::admin::{Admin, AdminError, Result, Right};
@@ -38,6 +39,14 @@ impl Endpoints<'_> {
 impl Backend for Endpoints<'_> {
     fn allows(&self, operation: &str) -> bool {
         self.find(operation).is_some_and(|(_, right)| self.admin().has(right))
+    }
+
+    fn right(&self, operation: &str) -> Option<Right> {
+        self.find(operation).map(|(_, right)| right)
+    }
+
+    fn capabilities(&self, namespace: &str) -> Capabilities {
+        self.admin().capabilities(namespace)
     }
 
     fn loss(&self, request: Request) -> Pending<'_, Result<Loss>> {

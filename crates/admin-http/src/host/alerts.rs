@@ -205,6 +205,7 @@ async fn details(pages: &Pages, node: &Arc<Node>) -> NodeDetails {
         is_disk_full: stats.values().any(|stats| stats.storage_full),
         log_stores,
         bucket_problem: bucket_problem.or_else(|| about::peers(node).bucket_problem),
+        login_problem: node.logins.problem(),
         shard_problem: node.problem().or_else(|| node.peers.get()?.problem()),
         backup_age_s: (pages.about.storage == StorageMode::Tiered).then(|| node.metrics.tier.backup_age_s.get()),
         instant_age_s: about::instant_age_s(node),

@@ -191,7 +191,12 @@ impl UserCommand {
             UserCommand::List(List { api }) => api.list(
                 "users",
                 "",
-                &[(Column::Text("NAME"), "name"), (Column::Text("TAGS"), "tags"), (Column::Text("KEYS"), "keys")],
+                &[
+                    (Column::Text("NAME"), "name"),
+                    (Column::Text("TAGS"), "tags"),
+                    (Column::Text("KEYS"), "keys"),
+                    (Column::Text("ROLES"), "roles"),
+                ],
             ),
             UserCommand::Password(Password { name, api }) => {
                 api.call(name, "GET", &path(name), None)?;

@@ -14,7 +14,7 @@ use ops::text::units;
 use serde_json::{Value, json};
 use std::sync::OnceLock;
 
-const VERBS: [&str; 2] = ["list", "workers"];
+const VERBS: [&str; 3] = ["list", "workers", "history"];
 const HEADING: &str = "Rows";
 
 static FLAGS: OnceLock<ListFlags> = OnceLock::new();

@@ -13,11 +13,15 @@ const TAGS: Field = Field::new("tags", ("Tags", "标签"), Control::Lines).examp
     "One on each line: management, monitoring, policymaker or administrator. Applications need no tag.",
     "每行一个：management、monitoring、policymaker 或 administrator。应用程序不需要标签。",
 ));
+const ROLES: Field = Field::new("roles", ("Roles", "角色"), Control::Lines).example("developer@shop").hint((
+    "One on each line: viewer, viewer@NAMESPACE, developer@NAMESPACE, operator or administrator.",
+    "每行一个：viewer、viewer@命名空间、developer@命名空间、operator 或 administrator。",
+));
 const KEY_NAME: Field = Field::text("key", ("Name of the secret", "密钥名称")).required();
 const EFFECTS: [&str; 3] = ["allow", "deny", "deny_by_default"];
 pub const RESOURCES: [&str; 5] = ["topic", "group", "mqtt", "transaction", "namespace"];
-pub const RULE_ACTIONS: [&str; 9] =
-    ["read", "write", "all", "describe", "create", "delete", "alter", "describe_settings", "alter_settings"];
+pub const RULE_ACTIONS: [&str; 10] =
+    ["read", "write", "all", "browse", "describe", "create", "delete", "alter", "describe_settings", "alter_settings"];
 const TARGETS: [&str; 6] = ["all", "queues", "exchanges", "classic_queues", "quorum_queues", "streams"];
 
 pub static ACTIONS: &[Action] = &[
@@ -25,14 +29,17 @@ pub static ACTIONS: &[Action] = &[
         id: "create-user",
         title: ("Create user", "创建用户"),
         effect: (
-            "A new user may do nothing until a rule or a permission allows it.",
-            "新用户在获得规则或权限之前不能做任何操作。",
+            "A new user may do nothing until a role, a rule or a permission allows it.",
+            "新用户在获得角色、规则或权限之前不能做任何操作。",
         ),
-        fields: &[NAME, PASSWORD, TAGS],
+        fields: &[NAME, PASSWORD, ROLES, TAGS],
         operation: "save_user",
-        body: |it| Ok(json!({ "password": it.get("password"), "tags": it.lines("tags").collect::<Vec<_>>() })),
+        body: |it| {
+            let roles = Some(Vec::from_iter(it.lines("roles"))).filter(|roles| !roles.is_empty());
+            Ok(json!({ "password": it.get("password"), "roles": roles, "tags": Vec::from_iter(it.lines("tags")) }))
+        },
         new_by: Some("user"),
-        command: |it| it.line("user create {name} --tag={tags}"),
+        command: |it| it.line("user create {name} --role={roles} --tag={tags}"),
         then: "user?name",
         ..GLOBAL
     },
@@ -44,6 +51,20 @@ pub static ACTIONS: &[Action] = &[
         operation: "save_user",
         body: |it| Ok(json!({ "password": it.get("password") })),
         command: |it| it.line("user password {name}"),
+        then: "user?name",
+        ..GLOBAL
+    },
+    Action {
+        id: "set-roles",
+        title: ("Change roles", "修改角色"),
+        effect: (
+            "Replaces the user's roles. A rule that denies wins over a role.",
+            "替换该用户的角色。拒绝规则优先于角色。",
+        ),
+        fields: &[ROLES],
+        operation: "save_user",
+        body: |it| Ok(json!({ "roles": Vec::from_iter(it.lines("roles")) })),
+        command: |it| it.line("user role {name} {roles}"),
         then: "user?name",
         ..GLOBAL
     },

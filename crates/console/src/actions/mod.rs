@@ -67,7 +67,7 @@ fn find(id: &str) -> Option<&'static Action> {
         .find(|action| action.id == id)
 }
 
-/// The link to an action's form. A viewer whose tags do not admit the action gets nothing.
+/// The link to an action's form. A viewer who may not take the action on this object gets nothing.
 ///
 /// # Panics
 /// No action has this id, which is a bug.
@@ -88,7 +88,7 @@ pub fn primary(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
 
 fn link(view: &View, id: &str, fields: &[(&str, &str)], is_primary: bool) -> Markup {
     let action = find(id).expect("pages name only existing actions");
-    html! { @if view.backend.allows(action.operation) {
+    html! { @if action.only_previews || view.permits(action.operation, fields) {
         a.button.primary[is_primary].risky[action.risk == Risk::DestroysData] data-dialog
             href=(view.link(&format!("do/{id}"), fields)) { (view.t(action.title)) }
     } }
@@ -106,7 +106,7 @@ pub fn notice(view: &View) -> Markup {
 pub async fn run(view: &View<'_>, id: &str) -> Result<Outcome> {
     let action = find(id).ok_or_else(|| AdminError::not_found("action", id))?;
     if !view.backend.allows(action.operation) {
-        return Err(AdminError::forbidden("your tags do not admit this action"));
+        return Err(AdminError::forbidden("your roles and tags do not admit this action"));
     }
     let selected = selection::read(view, action)?;
     let input = Input { view, action, address: selected.first().unwrap_or(&view.query), selected: &selected };

@@ -21,6 +21,7 @@ use ops::admin::users::User;
 
 const NAME: Words = ("Name", "名称");
 const USER: Words = ("User", "用户");
+const ROLES: Words = ("Roles", "角色");
 const LIMITS: Words = ("Limits", "限额");
 /// A tab's id is the operation of its list. The tab's title, sentence and main action follow.
 const TABS: [(&str, Words, Words, &str); 6] = [
@@ -106,7 +107,8 @@ pub async fn user(view: &View<'_>) -> Result<Screen> {
         @else { (keys) }
     };
     let details = vec![
-        (("Tags", "标签"), tags(&user)),
+        (ROLES, badges(&user.roles)),
+        (("Tags", "标签"), badges(&user.tags)),
         (("Default namespace", "默认命名空间"), text::name(user.namespace.as_deref().unwrap_or("/"))),
         (LIMITS, limits(&user.limits)),
     ];
@@ -126,14 +128,15 @@ pub async fn user(view: &View<'_>) -> Result<Screen> {
     let buttons = html! {
         (button(view, "delete-user", &[this]))
         a.button href=(view.link("access", &[("tab", "rules"), ("user", name)])) { (view.t(("Check access", "检查权限"))) }
+        (button(view, "set-roles", &[this, ("roles", &user.roles.join("\n"))]))
         (button(view, "set-tags", &[this, ("tags", &user.tags.join("\n"))]))
         (button(view, "set-password", &[this])) (primary(view, "add-rule", &[("user", name)]))
     };
     Ok(Screen::new("access", name, body).state(view.t(USER)).buttons(buttons))
 }
 
-fn tags(user: &User) -> Markup {
-    html! { @if user.tags.is_empty() { (text::none()) } span.pairs { @for tag in &user.tags { (parts::badge(tag)) } } }
+fn badges(names: &[String]) -> Markup {
+    html! { @if names.is_empty() { (text::none()) } span.pairs { @for name in names { (parts::badge(name)) } } }
 }
 
 fn limits(limits: &Limits) -> Markup {
@@ -144,7 +147,9 @@ fn users<'a>(view: &'a View, rows: &'a [User]) -> Table<'a, User> {
     Table::new(view, rows)
         .text(NAME, |it| parts::object(view, "user", &it.name))
         .by("name")
-        .text(("Tags", "标签"), tags)
+        .text(ROLES, |it| badges(&it.roles))
+        .by("roles")
+        .text(("Tags", "标签"), |it| badges(&it.tags))
         .by("tags")
         .text(LIMITS, |it| limits(&it.limits))
         .by("limits")
@@ -261,7 +266,7 @@ async fn key_permissions(view: &View<'_>) -> Result<Markup> {
 
 async fn operator_policies(view: &View<'_>) -> Result<Markup> {
     let rows: Vec<Policy> = view.ask("policies").with("operator", true).with("limit", 1_000).rows().await?;
-    let set = html! { @if view.backend.allows("save_user") { (button(view, "set-policy", &[("operator", "true")])) } };
+    let set = button(view, "set-policy", &[("operator", "true")]);
     let nothing =
         ("An operator policy sets limits that no other policy can lift.", "运维策略设定的限额不会被其他策略放宽。");
     Ok(policies(view, &rows, "true").card_with(("Operator policies", "运维策略"), set, nothing))

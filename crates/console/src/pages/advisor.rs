@@ -26,7 +26,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         (health::conditions(view, &advice.health))
         @if advice.findings.is_empty() && advice.health.state == HealthWord::Well {
             section.card.good {
-                (parts::nothing(view, lu::LuCircleCheck, ("Nothing to mend", "没有需要处理的问题"), sentence, command))
+                (parts::no_objects(view, lu::LuCircleCheck, ("Nothing to mend", "没有需要处理的问题"), sentence, command))
             }
         }
         @for alike in advice.findings.chunk_by(|one, other| one.code == other.code) {

@@ -71,7 +71,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         "history" => {
             let offer = parts::command(view.look, "polylog alert history");
             let title = ("No alert has resolved yet", "还没有已恢复的告警");
-            let nothing = parts::nothing(view, lu::LuClock, title, sentence, offer);
+            let nothing = parts::no_objects(view, lu::LuClock, title, sentence, offer);
             ask.with("resolved", true).page().await.map(|list| history(view, &list.rows).listing(&list, nothing))
         }
         "channels" => {
@@ -85,7 +85,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
         }
         _ => {
             let offer = parts::command(view.look, "polylog alert list");
-            let nothing = parts::nothing(view, lu::LuCircleCheck, ("No alert fires", "没有告警"), sentence, offer);
+            let nothing = parts::no_objects(view, lu::LuCircleCheck, ("No alert fires", "没有告警"), sentence, offer);
             ask.page().await.map(|list| firing(view, &list.rows).listing(&list, nothing))
         }
     };
@@ -236,6 +236,7 @@ fn detail(view: &View, alert: &Alert) -> String {
         AlertSeries::LogStoresFailing => say!(view, "Failing log stores: {value}", "{value} 个日志存储出现故障"),
         AlertSeries::BackupAge | AlertSeries::InstantAge => say!(view, "No backup for {age}", "已有 {age}没有备份"),
         AlertSeries::CertificateDaysLeft => say!(view, "Certificate has {value} d left", "证书剩余 {value} 天"),
+        AlertSeries::LoginsFailing => view.t(("Logins cannot be verified", "无法验证登录")).to_owned(),
         AlertSeries::NodeDegraded => view.t(("The node is degraded", "节点已降级")).to_owned(),
         AlertSeries::DamagedFiles => say!(view, "Damaged files: {value}", "{value} 个文件损坏"),
         AlertSeries::LogStoresUnused => view.t(("The log stores are not in use yet", "日志存储尚未启用")).to_owned(),

@@ -65,7 +65,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         ],
     );
     let offer = html! { a.button href=(view.link("start", &[])) { (view.t(("Connect a client", "接入客户端"))) } };
-    let nothing = |title, sentence| parts::nothing(view, lu::LuPlug, title, sentence, offer.clone());
+    let nothing = |title, sentence| parts::no_objects(view, lu::LuPlug, title, sentence, offer.clone());
     let (content, state) = match tab {
         "sessions" => {
             let state = ("A session keeps a client's subscriptions and messages.", "会话保存客户端的订阅和消息。");
@@ -80,7 +80,11 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         }
         _ => {
             let state = ("The connections of every node and protocol.", "所有节点上所有协议的连接。");
-            (connections(view, nothing(("No client is connected", "没有客户端连接"), state)).await, state)
+            let title = match view.backend.allows("node") {
+                true => ("No client is connected", "没有客户端连接"),
+                false => ("None of your own clients is connected", "你自己的客户端均未连接"),
+            };
+            (connections(view, parts::nothing(view, lu::LuPlug, title, state, offer.clone())).await, state)
         }
     };
     let body = html! { (tabs) (parts::or_failure(view, content)) };
@@ -132,7 +136,7 @@ pub async fn connection(view: &View<'_>) -> Result<Screen> {
         @if !it.channels.is_empty() { (channels) }
     };
     let state = html! { (parts::protocol(&it.protocol)) (flow_state(view, &it)) };
-    let close = button(view, "close", &[("name", view.name())]);
+    let close = button(view, "close", &[("name", view.name()), ("owner", it.user.as_deref().unwrap_or_default())]);
     let buttons = html! { (super::trace::link(view, "connection", view.name())) (close) };
     Ok(Screen::new("clients", &it.title(), body).state(state).buttons(buttons))
 }
@@ -191,7 +195,7 @@ async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
         .by("in_rate")
         .number(chart::OUT, |it| text::rate(it.out_rate))
         .by("out_rate")
-        .selects(&["close"], |it| [("name", it.id.to_string())])
+        .selects(&["close"], |it| [("name", it.id.to_string()), ("owner", it.user.clone().unwrap_or_default())])
         .listing(&list, nothing))
 }
 

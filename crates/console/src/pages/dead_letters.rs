@@ -63,7 +63,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
             "The search left out {unsearched_count} queues and topics. Each queue's page shows its own dead letters.",
             "有 {unsearched_count} 个队列和主题未被搜索。可在队列页面查看各自的死信。"
         )) } }
-        (table.listing(&list, parts::nothing(view, lu::LuMailCheck, ("No dead letters", "没有死信"), sentence, offer)))
+        (table.listing(&list, parts::no_objects(view, lu::LuMailCheck, ("No dead letters", "没有死信"), sentence, offer)))
     };
     let total = text::grouped(sources.iter().map(|it| it.count).sum());
     let state = match sources.is_empty() {

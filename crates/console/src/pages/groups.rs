@@ -46,7 +46,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .by("lag_seconds")
         .aside(("Against the largest", "相对最大值"), |it| parts::bar(it.lag.unwrap_or(0), largest))
         .selects(&["delete-group"], |it| [("name", it.group_id.clone()), ("protocol", it.protocol.clone())])
-        .listing(&list, parts::nothing(view, lu::LuUsers, ("No groups yet", "还没有消费组"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuUsers, ("No groups yet", "还没有消费组"), sentence, offer));
     let state = view.t(("Lag counts the records that a group has not finished.", "堆积是消费组尚未处理完的消息数。"));
     let state = html! { (state) @if let Some(topic) = view.query.find("topic") {
         span { (view.t(("Only the readers of", "仅显示读取此主题的消费组："))) " " (parts::object(view, "topic", topic)) }

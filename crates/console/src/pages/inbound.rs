@@ -28,7 +28,8 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     );
     let command = "polylog inbound-webhook create repo --provider github --topic pushes";
     let offer = html! { (create) (parts::command(view.look, command)) };
-    let nothing = parts::nothing(view, lu::LuGlobe, ("No inbound webhooks yet", "还没有入站 Webhook"), sentence, offer);
+    let nothing =
+        parts::no_objects(view, lu::LuGlobe, ("No inbound webhooks yet", "还没有入站 Webhook"), sentence, offer);
     let body = Table::new(view, &list.rows)
         .text(("Name", "名称"), |it| parts::object(view, "inbound-webhook", &it.name))
         .by("name")

@@ -24,12 +24,14 @@ const YOUNG_OBJECTS_MAX: u64 = 4;
 pub async fn show(view: &View<'_>) -> Result<Screen> {
     let totals = view.ask("totals").get::<Totals>().await;
     let objects = totals.as_ref().ok().map(|totals| totals.topics + totals.queues);
+    let sees_all = view.capabilities().sees_all();
     let sees_node = view.backend.allows("node");
     let health: ClusterHealth = view.ask("health").get().await?;
     let state = html! {
         (health::verdict(view, health.state))
         @if let Ok(Totals { topics, queues, consumers, .. }) = &totals {
             @let [topics, queues, consumers] = [topics, queues, consumers].map(|count| text::grouped(*count));
+            @if !sees_all { (view.t(("Visible to you – ", "你可见的："))) }
             (say!(
                 view,
                 "Topics: {topics} · queues: {queues} · queue consumers: {consumers}",
@@ -40,11 +42,12 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     let is_away = is_not_primary(view).await;
     let lessons = match &totals {
         _ if is_away => mirror_notice(view),
-        Ok(totals) if is_young(view, totals).await => start::lessons(view).await,
+        _ if !sees_all => parts::partial_view(view),
+        Ok(totals) if view.permits("append", &[]) && is_young(view, totals).await => start::lessons(view).await,
         _ => html! {},
     };
     let stats = match (objects, sees_node) {
-        (Some(0), _) => html! {},
+        (Some(0), _) if sees_all || !sees_node => html! {},
         (_, true) => parts::or_failure(view, traffic(view).await),
         (_, false) => totals.as_ref().map_or_else(|_| html! {}, |totals| counts(view, totals)),
     };

@@ -47,7 +47,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .number(OUT, |it| text::rate(it.out_rate))
         .by("out_rate")
         .selects(&["purge-queue", "delete-queue"], |it| [("name", it.name.clone())])
-        .listing(&list, parts::nothing(view, lu::LuInbox, ("No queues yet", "还没有队列"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuInbox, ("No queues yet", "还没有队列"), sentence, offer));
     let state = view.t(("Messages that wait for one consumer each.", "每条消息等待一个消费者处理。"));
     Ok(Screen::new("queues", view.t(("Queues", "队列")), body).state(state).buttons(create))
 }

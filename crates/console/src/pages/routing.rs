@@ -35,7 +35,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .selects(&["delete-exchange"], |it| [("name", it.name.clone())])
         .listing(
             &list,
-            parts::nothing(view, lu::LuRoute, ("No exchanges yet", "还没有交换机"), sentence, create.clone()),
+            parts::no_objects(view, lu::LuRoute, ("No exchanges yet", "还没有交换机"), sentence, create.clone()),
         );
     Ok(Screen::new("routing", view.t(("Routing", "路由")), body).state(view.t(sentence)).buttons(create))
 }

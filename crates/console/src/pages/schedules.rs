@@ -45,7 +45,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .number(NEXT, |it| text::maybe(it.next_at_ms, |at_ms| text::moment(view, at_ms)))
         .by("next_at_ms")
         .selects(&["pause-schedule", "resume-schedule", "delete-schedule"], |it| [("name", it.name.clone())])
-        .listing(&list, parts::nothing(view, lu::LuClock, ("No schedules yet", "还没有定时计划"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuClock, ("No schedules yet", "还没有定时计划"), sentence, offer));
     let state = view.t(("Each firing reaches its target exactly once.", "每次触发恰好送达目标一次。"));
     Ok(Screen::new("schedules", view.t(("Schedules", "定时计划")), body).state(state).buttons(create))
 }

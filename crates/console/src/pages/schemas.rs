@@ -41,7 +41,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .text(("Registered", "注册时间"), |it| text::moment(view, it.latest.registered_at_ms))
         .by("latest.registered_at_ms")
         .selects(&["delete-subject"], |it| [("name", it.name.clone())])
-        .listing(&list, parts::nothing(view, lu::LuBraces, ("No schemas yet", "还没有 Schema"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuBraces, ("No schemas yet", "还没有 Schema"), sentence, offer));
     let (other, words) = if with_deleted {
         ("", ("Hide deleted subjects", "隐藏已删除的 Subject"))
     } else {

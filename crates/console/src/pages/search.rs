@@ -48,7 +48,7 @@ pub async fn show(view: &View<'_>) -> Screen {
         @if let Some(error) = failure {
             (parts::failure(view.look, &error))
         } @else if found.is_empty() {
-            (parts::empty(lu::LuSearchX, view.t(("No match", "没有匹配项")), ""))
+            (parts::empty(lu::LuSearchX, view.t(("No match", "没有匹配项")), parts::partial_view(view)))
         }
     } };
     let wanted = text::short(wanted);

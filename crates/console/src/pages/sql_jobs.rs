@@ -58,7 +58,10 @@ async fn objects(view: &View<'_>) -> Result<Markup> {
         .by("status.bad_records")
         .text(WORKER, |it| text::maybe(it.worker.as_deref(), text::name))
         .by("worker")
-        .listing(&list, parts::nothing(view, lu::LuWorkflow, ("No SQL jobs yet", "还没有 SQL 作业"), sentence, offer)))
+        .listing(
+            &list,
+            parts::no_objects(view, lu::LuWorkflow, ("No SQL jobs yet", "还没有 SQL 作业"), sentence, offer),
+        ))
 }
 
 async fn workers(view: &View<'_>) -> Result<Markup> {
@@ -94,7 +97,7 @@ async fn workers(view: &View<'_>) -> Result<Markup> {
 /// The page of a sink, a view or a source.
 pub async fn one(view: &View<'_>) -> Result<Screen> {
     let job: Object = view.ask("sql_object").name(view.name()).get().await?;
-    let this = [("name", job.name.as_str())];
+    let this = [("name", job.name.as_str()), ("owner", &job.owner)];
     let lines =
         html! { pre { @for line in job.definition.statement.lines() { (text::visible(line, usize::MAX)) "\n" } } };
     let statement = parts::card(view.t(("Statement", "语句")), html! {}, html! { div.inside { (lines) } });
@@ -138,7 +141,8 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
     };
     let location = &job.definition.plan;
     let buttons = html! { div.buttons {
-        (button(view, "disable-table", &this)) (switch(view, &job, ["pause-table", "resume-table"]))
+        (button(view, "disable-table", &[this[0], ("owner", &job.owner)]))
+        (switch(view, &job, ["pause-table", "resume-table"]))
     } };
     let readers = html! { div.inside {
         div { p.label { (view.t(("Location", "位置"))) } (parts::command(view.look, location)) }
@@ -152,8 +156,8 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
 /// The button that pauses a job, or the button that resumes the job.
 fn switch(view: &View, job: &Object, [pause, resume]: [&str; 2]) -> Markup {
     match job.state {
-        Some(State::Paused | State::Failed) => primary(view, resume, &[("name", &job.name)]),
-        _ => button(view, pause, &[("name", &job.name)]),
+        Some(State::Paused | State::Failed) => primary(view, resume, &[("name", &job.name), ("owner", &job.owner)]),
+        _ => button(view, pause, &[("name", &job.name), ("owner", &job.owner)]),
     }
 }
 

@@ -46,7 +46,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .number(("Size", "大小"), |it| text::bytes(it.stored_bytes))
         .by("stored_bytes")
         .selects(&["configure-topic", "delete-topic"], |it| [("name", it.name.clone())])
-        .listing(&list, parts::nothing(view, lu::LuLayers, ("No topics yet", "还没有主题"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuLayers, ("No topics yet", "还没有主题"), sentence, offer));
     let restorable = match view.backend.allows("kept_topics") {
         true => view.ask("kept_topics").passing("q", "contains").rows::<KeptTopic>().await,
         false => Ok(Vec::new()),

@@ -108,7 +108,8 @@ async fn running(view: &View<'_>) -> Result<Screen> {
         });
     let hint = ("Start a trace on the page of a queue or of a connection.", "可在队列或连接的页面上开始记录。");
     let offer = parts::command(view.look, "polylog trace start --queue orders");
-    let nothing = parts::nothing(view, lu::LuFootprints, ("No trace is running", "没有进行中的轨迹记录"), hint, offer);
+    let nothing =
+        parts::no_objects(view, lu::LuFootprints, ("No trace is running", "没有进行中的轨迹记录"), hint, offer);
     let body = table.listing(&list, nothing);
     let state = (
         "Topics need no start: the page of each record shows its steps. Queues and connections are traced on request.",

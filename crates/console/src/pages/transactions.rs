@@ -39,7 +39,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .aside(("Against the timeout", "相对超时"), |it| parts::bar(it.age_ms, it.timeout_ms.into()))
         .selects(&["abort"], |it| [("name", it.transactional_id.clone())])
         .actions(|it| button(view, "abort", &[("name", &it.transactional_id)]))
-        .listing(&list, parts::nothing(view, icondata_lu::LuArrowLeftRight, title, sentence, offer));
+        .listing(&list, parts::no_objects(view, icondata_lu::LuArrowLeftRight, title, sentence, offer));
     let state =
         ("Readers of committed records wait behind an open transaction.", "未结束的事务会阻塞只读已提交消息的消费者。");
     Ok(Screen::new("transactions", view.t(("Transactions", "事务")), body).state(view.t(state)))

@@ -45,7 +45,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         .number(DEAD, |it| text::count(it.dead_letters))
         .by("dead_letters")
         .selects(&["pause-trigger", "resume-trigger", "delete-trigger"], |it| [("name", it.name.clone())])
-        .listing(&list, parts::nothing(view, lu::LuZap, ("No triggers yet", "还没有触发器"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuZap, ("No triggers yet", "还没有触发器"), sentence, offer));
     let state = view.t(("Each matching event reaches each target, in order.", "每个匹配的事件按顺序到达每个目标。"));
     Ok(Screen::new("triggers", view.t(("Triggers", "触发器")), body).state(state).buttons(create))
 }

@@ -50,7 +50,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
         })
         .by("last_attempt.at_ms")
         .selects(&["pause-webhook", "resume-webhook", "delete-webhook"], |it| [("name", it.name.clone())])
-        .listing(&list, parts::nothing(view, lu::LuWebhook, ("No webhooks yet", "还没有 Webhook"), sentence, offer));
+        .listing(&list, parts::no_objects(view, lu::LuWebhook, ("No webhooks yet", "还没有 Webhook"), sentence, offer));
     let state = view.t(("Each event reaches its endpoint at least once.", "每个事件至少送达端点一次。"));
     Ok(Screen::new("webhooks", view.t(("Webhooks", "Webhook")), body).state(state).buttons(create))
 }

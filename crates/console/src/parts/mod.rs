@@ -156,11 +156,31 @@ pub fn nothing(view: &View, picture: Icon, title: Words, sentence: Words, offer:
     empty(picture, view.t(title), html! { p { (view.t(sentence)) } (offer) })
 }
 
+/// Like [`nothing`], for objects that permissions can hide. The title would be a lie to a user who sees only some.
+pub fn no_objects(view: &View, picture: Icon, title: Words, sentence: Words, offer: Markup) -> Markup {
+    match view.capabilities().sees_all() {
+        true => nothing(view, picture, title, sentence, offer),
+        false => {
+            nothing(view, lu::LuEyeOff, ("Nothing that you may see", "没有你可以查看的对象"), PARTIAL_VIEW, html! {})
+        }
+    }
+}
+
+/// Tells a user with limited permissions that counts and searches leave things out.
+pub fn partial_view(view: &View) -> Markup {
+    html! { @if !view.capabilities().sees_all() { p.notice.idle { (icon(lu::LuEyeOff)) (view.t(PARTIAL_VIEW)) } } }
+}
+
+const PARTIAL_VIEW: Words = (
+    "Your permissions may hide objects of this namespace. The role viewer shows them.",
+    "你的权限可能隐藏了此命名空间中的对象，viewer 角色可以查看它们。",
+);
+
 /// Says why something is missing. The technical detail stays English.
 pub fn failure(look: Look, error: &AdminError) -> Markup {
     let (class, picture, title) = match error.kind {
         ErrorKind::Forbidden | ErrorKind::Unauthenticated => ("warn", lu::LuLock, ("No permission", "没有权限")),
-        ErrorKind::NotFound => ("idle", lu::LuSearchX, ("Nothing has this name", "没有这个名称的对象")),
+        ErrorKind::NotFound => ("idle", lu::LuSearchX, ("Not found, or hidden from you", "不存在，或你无权查看")),
         ErrorKind::Invalid | ErrorKind::Conflict => ("warn", lu::LuTriangleAlert, ("Refused", "请求被拒绝")),
         ErrorKind::Unavailable => ("bad", lu::LuCloudOff, ("Not loaded", "未能加载")),
     };

@@ -92,6 +92,14 @@ impl Logins {
         })
     }
 
+    /// Says which outside source of logins has failed its latest request, and why.
+    pub fn problem(&self) -> Option<String> {
+        let provider =
+            self.provider.as_ref().and_then(|it| it.problem()).map(|why| format!("the identity provider: {why}"));
+        let backend = self.backend.as_ref().and_then(Backend::problem).map(|why| format!("the HTTP back end: {why}"));
+        provider.into_iter().chain(backend).reduce(|first, second| format!("{first}; {second}"))
+    }
+
     /// Whether `user` may log in from `peer`, given a right proof.
     pub fn admits(&self, user: &str, peer: IpAddr) -> bool {
         user != GUEST || self.admits_remote_guest || (self.trusts_loopback && peer.to_canonical().is_loopback())

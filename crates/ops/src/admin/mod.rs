@@ -20,6 +20,7 @@ pub mod alerts;
 pub mod answering;
 pub mod audit;
 pub mod bindings;
+pub mod capabilities;
 mod circles;
 pub mod claims;
 mod client_stats;

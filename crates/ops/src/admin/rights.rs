@@ -280,7 +280,7 @@ impl Admin {
     }
 
     /// Narrows the system's scope to the caller's permissions, if the caller has any.
-    fn admitted(&self, scope: Scope) -> Option<Scope> {
+    pub(super) fn admitted(&self, scope: Scope) -> Option<Scope> {
         if let Some(Owner { name, is_under_denials }) = &self.owner {
             let denied = scope.catalog().access.under_denials(scope.ctx.namespace, name).filter(|_| *is_under_denials);
             let principal = denied.unwrap_or_else(|| Principal::trusted(name));

@@ -143,6 +143,7 @@ impl State {
             BackupAge | InstantAge => format!("has no backup of the last {value} s"),
             CertificateDaysLeft => format!("has a certificate with {value} days left"),
             ShardZeroUnreachable => "cannot reach shard 0".to_owned(),
+            LoginsFailing => "cannot verify some logins".to_owned(),
             NodeDegraded => "is degraded".to_owned(),
             DamagedFiles => format!("has found damaged files: {value}"),
             LogStoresUnused => "does not use all its log stores yet".to_owned(),

@@ -10,7 +10,7 @@ use crate::metrics::page::{Measure, Page, Samples, labelled, one};
 use std::collections::BTreeMap;
 use std::fmt;
 
-const FAMILIES: [(AlertSeries, &str, &str); 15] = [
+const FAMILIES: [(AlertSeries, &str, &str); 16] = [
     (AlertSeries::LagSeconds, "group_lag_seconds", "Age of a group's oldest unread record; absent while 0"),
     (AlertSeries::Unattended, "queue_unattended_backlog", "Ready messages of a queue without consumers"),
     (AlertSeries::DeadLetters, "recent_dead_letters", "Dead letters that a topic or queue got in five minutes"),
@@ -26,6 +26,7 @@ const FAMILIES: [(AlertSeries, &str, &str); 15] = [
     (AlertSeries::LogStoresUnused, "log_stores_unused", "1 while shards do not use the node's log stores; else absent"),
     (AlertSeries::PoolEmpty, "pool_empty", "1 for the first shard of a pool without an active node; else absent"),
     (AlertSeries::UnreadNamespaces, "alerts_unread_vhosts", "Vhosts whose shards gave the alert rules no answer"),
+    (AlertSeries::LoginsFailing, "logins_failing", "1 while the identity provider or the HTTP back end fails"),
 ];
 
 /// The exported values of one watch.
@@ -75,10 +76,9 @@ impl AlertLevels {
     pub fn example() -> AlertLevels {
         use ObjectKind::{Group, Node, Queue, Shard, Topic, User};
         let mut readings = Readings::default();
-        for (family, kind) in FAMILIES
-            .iter()
-            .zip([Group, Queue, Topic, Queue, Node, Topic, Shard, User, Node, Node, Node, Node, Node, Shard, Node])
-        {
+        for (family, kind) in FAMILIES.iter().zip([
+            Group, Queue, Topic, Queue, Node, Topic, Shard, User, Node, Node, Node, Node, Node, Shard, Node, Node,
+        ]) {
             readings.add(family.0, &Object::new(kind, "/", "name"), Value::Exactly(1.0), 1);
         }
         AlertLevels { readings: vec![readings], ..AlertLevels::default() }

@@ -61,6 +61,8 @@ pub struct NodeDetails {
     pub bucket_problem: Option<String>,
     /// Names the shards that are damaged, stand still or are out of reach.
     pub shard_problem: Option<String>,
+    /// Why the identity provider or the HTTP back end gives no usable answer.
+    pub login_problem: Option<String>,
     pub is_expiry_held: bool,
     pub log_stores: NodeLogStores,
     pub backup_age_s: Option<u64>,

@@ -117,6 +117,8 @@ series! {
     ShardZeroUnreachable "shard_0_unreachable" true,
     /// 1 while a node has a damaged or stalled shard, cannot reach a shard's node, or lacks most of its log stores.
     NodeDegraded "node_degraded" true,
+    /// 1 while the identity provider or the HTTP back end gives a node no usable answer.
+    LoginsFailing "logins_failing" true,
     /// The damaged files that a machine of a replicated cluster has found since its start.
     DamagedFiles "damaged_files" true,
     /// 1 while a node's shards do not write to the log stores of its settings.
@@ -134,7 +136,9 @@ impl AlertSeries {
         match self {
             LogStoresFailing | InstantAge => Some(Format::V4),
             QueueDrops | NodeDrops | ExpiryHeld | PeerUnhealthy | PeerUnavailableBytes | FailureTolerance
-            | NodeDegraded | DamagedFiles | LogStoresUnused | PoolEmpty | UnreadNamespaces => Some(Format::V5),
+            | NodeDegraded | LoginsFailing | DamagedFiles | LogStoresUnused | PoolEmpty | UnreadNamespaces => {
+                Some(Format::V5)
+            }
             _ => None,
         }
     }
@@ -279,6 +283,7 @@ pub fn built_in_rules() -> Vec<AlertRule> {
         ("backup-stale", BackupAge, 900.0, 0, Warning),
         ("backup-overdue", InstantAge, 172_800.0, 0, Warning),
         ("certificate-expiring", CertificateDaysLeft, 14.0, 60, Warning),
+        ("logins-failing", LoginsFailing, 0.0, 30, Warning),
         ("node-degraded", NodeDegraded, 0.0, 30, Critical),
         ("files-damaged", DamagedFiles, 0.0, 0, Warning),
         ("log-stores-unused", LogStoresUnused, 0.0, 600, Warning),

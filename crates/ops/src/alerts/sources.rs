@@ -75,6 +75,7 @@ pub(super) fn read_node(
     let explained = |problem: Option<&String>| node.with_detail(problem.map_or("", String::as_str));
     let degradation = details.shard_problem.as_ref().or(store_problem.as_ref().filter(|_| stores.is_failing()));
     observe(Series::NodeDegraded, &explained(degradation), flag(degradation.is_some()));
+    observe(Series::LoginsFailing, &explained(details.login_problem.as_ref()), flag(details.login_problem.is_some()));
     observe(Series::BucketFailing, &explained(details.bucket_problem.as_ref()), flag(details.bucket_problem.is_some()));
     if !stores.stores.is_empty() {
         observe(Series::LogStoresFailing, &explained(store_problem.as_ref()), count(stores.failing_count() as u64));

@@ -64,7 +64,7 @@ pub(super) fn reads_output(scope: &Scope, shown: &Shown) -> bool {
 
 impl Admin {
     /// True for an administrator, also inside a SQL session.
-    pub(super) fn administers_sql(&self) -> bool {
+    pub(in crate::admin) fn administers_sql(&self) -> bool {
         let access = &self.host.catalog().access;
         self.is_operator()
             || access.authority(&self.user, self.entitlements.as_ref()).is_some_and(|it| it.is_administrator())

@@ -4,6 +4,7 @@
 mod admin;
 mod advice;
 mod alerts;
+mod capabilities;
 mod central_settings;
 pub mod console;
 mod dead_letters;
