@@ -387,7 +387,7 @@ async function atSize(browser) {
     const { requestStart, responseStart } = answer.request().timing(), ms = Math.round(responseStart - requestStart);
     if (!answer.ok() || await page.locator('.failure, [role=alert]').count()) faults.push(`${address} fails`);
     if (ms > PAGE_MS_MAX) faults.push(`${address} took ${ms} ms`);
-    if (!address.includes('sort=')) (await links('.tabs a, th a')).forEach(link => addresses.add(link));
+    if (!address.includes('sort=')) (await links('.tabs a:not([aria-current]), th a')).forEach(link => addresses.add(link));
   }
 }
 

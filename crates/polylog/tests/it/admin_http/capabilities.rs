@@ -75,8 +75,8 @@ fn an_action_is_offered_exactly_if_the_broker_then_allows_it() {
         let browser = Browser::log_in(&broker.node, user);
         for (page, action, request) in actions {
             let is_offered = browser.get(&broker.node, page).body.contains(&format!("do/{action}"));
-            let (status, answer) = broker.ASK(user, request);
-            assert_eq!(is_offered, status < 300, "{user}, {action}: {answer}");
+            let status = broker.status(user, request);
+            assert_eq!(is_offered, status < 300, "{user}, {action}: {status}");
         }
     }
 }

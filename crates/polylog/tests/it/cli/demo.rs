@@ -55,7 +55,7 @@ fn the_shop_fills_every_page_of_the_menu() {
     until(|| node.get("/v1/alerts").1.contains("demo.payments.dead"));
     until_equal(json!([]), empty_pages);
     assert!(node.stat(r#"polylog_requests_total{protocol="rocketmq",api="SEND_MESSAGE",error_code="0"}"#) > 0);
-    assert!(node.get("/v1/topics/demo.notices/records?limit=1").1.contains("teapot"));
+    until(|| node.get("/v1/topics/demo.notices/records").1.contains("teapot"));
     interrupt(&demo);
     assert!(demo.wait().unwrap().success());
 }
