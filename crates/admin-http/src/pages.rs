@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The starts of the paths of `/v1` that reach the schema registry.
 const SCHEMA_PATHS: [&str; 2] = ["/v1/subjects", "/v1/schema"];
@@ -37,7 +37,6 @@ pub struct About {
     pub cluster_id: String,
     /// The origin of a reverse proxy, without a path. Empty for none.
     pub public_url: String,
-    pub alerts_interval: Duration,
     pub started_at_ms: u64,
     pub started: Instant,
     pub storage: StorageMode,

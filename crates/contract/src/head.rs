@@ -6,7 +6,7 @@
 use crate::arguments::QueueArguments;
 use crate::memory::ClientMemory;
 use crate::session::{Machine, Stream};
-use crate::settings::{Declaration, Values};
+use crate::settings::{Conflict, Declaration, Values};
 use core::net::{IpAddr, Ipv4Addr};
 use kernel::api::coordinator::Coordinator;
 use kernel::api::origin::Origin;
@@ -57,6 +57,18 @@ pub trait Head: Clone + Send + Sync + 'static {
 
     /// `values` holds the node's settings and those of [`Protocol::settings`], already validated.
     fn new(values: &Values, node: &NodeInfo) -> Self;
+
+    /// Takes a new revision of the live settings, for the sessions that open from now on. [`Head::advertise`] follows.
+    ///
+    /// A head whose sessions share state must override this method and keep that state.
+    fn reconfigure(&mut self, values: &Values, node: &NodeInfo) {
+        *self = Self::new(values, node);
+    }
+
+    /// The rules between two of the head's settings that `values` break. The node refuses such central values.
+    fn conflicts(_values: &Values) -> Vec<Conflict> {
+        Vec::new()
+    }
 
     /// Makes the head's cross-connection state machines for one shard. [`crate::numbers`] assigns their numbers.
     ///

@@ -46,6 +46,11 @@ impl Head for Amqp {
         }))
     }
 
+    fn reconfigure(&mut self, values: &Values, node: &NodeInfo) {
+        let old = std::mem::replace(self, Amqp::new(values, node));
+        Arc::make_mut(&mut self.0).policy_cache = old.0.policy_cache.clone();
+    }
+
     fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
         vec![Box::new(Traces)]
     }

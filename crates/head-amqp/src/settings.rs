@@ -3,22 +3,25 @@
 
 use crate::stored_policies::PolicyCache;
 use crate::wire::{Table, TableWriter, Value};
-use contract::settings::{Kind, SECOND};
+use contract::settings::{GUARDS_ACCESS, Kind, NEW_CONNECTIONS, OWN_ADDRESS, SECOND};
 use core::net::SocketAddr;
 use std::sync::Arc;
 
 contract::declare_settings! {
     pub struct Declared;
 
+    #[scope(Local, OWN_ADDRESS)]
     bind: Option<SocketAddr> = "amqp.bind", Kind::AddressOrOff, "127.0.0.1:5672", Some(("amqp", "ADDR")),
         "Address of the first AMQP 0-9-1 listener, or off. If unset and the default port is taken, the node starts \
          without AMQP.";
+    #[scope(Local, GUARDS_ACCESS)]
     admit_unknown_users: bool = "amqp.admit_unknown_users", Kind::Switch, "false", None,
         "A login with an unknown user name counts as a login without credentials. RabbitMQ refuses it.";
+    #[scope(Local, OWN_ADDRESS)]
     management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
         "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
          if the port is in use. off = disabled.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     heartbeat_ms: u64 = "amqp.heartbeat_ms", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "1m", None,
         "Heartbeat interval offered to AMQP clients, in whole seconds. The client's choice wins. 0 = none.";
 }

@@ -4,7 +4,7 @@
 use crate::coordinator;
 use crate::session::Session;
 use crate::settings::{Declared, PROTOCOL_NAME, Settings, group_settings, session_settings};
-use contract::settings::Values;
+use contract::settings::{Conflict, Values};
 use contract::{Head, NodeInfo, Peer, Protocol};
 use core::net::IpAddr;
 use kernel::api::coordinator::Coordinator;
@@ -33,6 +33,28 @@ impl Head for Kafka {
 
     fn new(values: &Values, node: &NodeInfo) -> Kafka {
         Kafka(Arc::new(session_settings(&Declared::from_values(values), values, node)))
+    }
+
+    fn reconfigure(&mut self, values: &Values, node: &NodeInfo) {
+        self.0 = Arc::new(Settings {
+            zone_reads: self.0.zone_reads.clone(),
+            metadata_cache: self.0.metadata_cache.clone(),
+            ..session_settings(&Declared::from_values(values), values, node)
+        });
+    }
+
+    fn conflicts(values: &Values) -> Vec<Conflict> {
+        let declared = Declared::from_values(values);
+        let mut conflicts = Vec::new();
+        if declared.group_session_timeout_ms_min > declared.group_session_timeout_ms_max {
+            let names = ["kafka.group_session_timeout_ms_min", "kafka.group_session_timeout_ms_max"];
+            conflicts.push(Conflict { names, rule: "must not exceed" });
+        }
+        if declared.consumer_heartbeat_ms >= declared.consumer_session_ms {
+            let names = ["kafka.consumer_heartbeat_ms", "kafka.consumer_session_ms"];
+            conflicts.push(Conflict { names, rule: "must be shorter than" });
+        }
+        conflicts
     }
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {

@@ -3,7 +3,7 @@
 
 use crate::coordinator::GroupSettings;
 use crate::{MetadataCache, ZoneReads};
-use contract::settings::{DAY, GIB, KIB, Kind, Values};
+use contract::settings::{DAY, EXPIRES_DATA, GIB, GUARDS_ACCESS, KIB, Kind, NEW_CONNECTIONS, OWN_ADDRESS, Values};
 use contract::{NodeInfo, Volume};
 use core::net::SocketAddr;
 use std::sync::Arc;
@@ -14,83 +14,95 @@ pub const PROTOCOL_NAME: &str = "kafka";
 contract::declare_settings! {
     pub struct Declared;
 
+    #[scope(Local, OWN_ADDRESS)]
     bind: SocketAddr = "kafka.bind", Kind::Address, "127.0.0.1:9092", Some(("kafka", "ADDR")),
         "Address of the first Kafka listener.";
+    #[scope(Local, OWN_ADDRESS)]
     advertise: String = "kafka.advertise", Kind::Host, "", Some(("advertise", "HOST")),
         "Host or host:port that the first listener advertises. Empty = the bound address or, for a wildcard, the \
          address that the client connected to.";
+    #[scope(Local, GUARDS_ACCESS)]
     admit_unknown_users: bool = "kafka.admit_unknown_users", Kind::Switch, "false", None,
         "A PLAIN login with an unknown user name counts as a login without credentials. Apache Kafka refuses it.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     default_partitions: u64 = "kafka.default_partitions", Kind::Count { min: 1, max: 100_000 }, "1", None,
         "Partition count of a topic created without one.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     auto_create_topics: bool = "kafka.auto_create_topics", Kind::Switch, "true", None,
         "Create a topic when a client first names it.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     accept_any_replication_factor: bool = "kafka.accept_any_replication_factor", Kind::Switch, "false", None,
         "Accept replication factors above the number of brokers. No factor changes the copies.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     request_bytes_max: u64 = "kafka.request_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "100MiB", None,
         "Maximum request size. A larger request closes the connection.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     fetch_bytes_max: u64 = "kafka.fetch_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "55MiB", None,
         "Maximum size of a fetch response, regardless of the client's limit. One batch always fits.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     fetch_session_partitions_max: u64 = "kafka.fetch_session_partitions_max",
         Kind::Count { min: 0, max: 10_000_000 }, "100000", None,
         "Maximum partitions in a connection's fetch session. Above the limit, the client sends full fetches.";
-    #[scope(Restart)]
+    #[scope(Restart, "A consumer's connections must agree on the replicas that it may read from.")]
     zone_reads: bool = "kafka.zone_reads", Kind::Switch, "true", None,
         "Lead consumers of one zone that read the same records to a node of their zone, which gets the records once.";
-    #[scope(Restart)]
+    #[scope(Restart, "A consumer's connections must agree on the replicas that it may read from.")]
     zone_replicas: bool = "kafka.zone_replicas", Kind::Switch, "false", None,
         "List one node of each zone as a replica. Java consumers without zone=NAME in client.id need this for \
          kafka.zone_reads, but their assignors then ignore racks.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     inflight_requests_max: u64 = "kafka.inflight_requests_max", Kind::Count { min: 1, max: 10_000 }, "64", None,
         "Maximum unanswered requests per connection. Reading pauses at the limit.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     inflight_bytes_max: u64 = "kafka.inflight_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "8MiB", None,
         "Maximum bytes in flight per connection. A single request may exceed the limit.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     output_bytes_max: u64 = "kafka.output_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "1MiB", None,
         "Maximum unsent response bytes per connection. Reading pauses at the limit.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     request_bytes_per_s_min: u64 = "kafka.request_bytes_per_s_min", Kind::Size { min: 0, max: GIB }, "1KiB", None,
         "Minimum arrival rate of a request after kafka.request_grace_ms. A slower request closes the connection.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     request_grace_ms: u64 = "kafka.request_grace_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "30s", None,
         "Time that a request may take to arrive before the minimum rate applies.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     idle_ms_max: u64 = "kafka.idle_ms_max", Kind::Time { min_ms: 10, max_ms: 30 * DAY }, "10m", None,
         "A connection without a request for this long is closed.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     login_lifetime_ms_max: u64 = "kafka.login_lifetime_ms_max", Kind::Time { min_ms: 0, max_ms: 24 * DAY }, "0", None,
         "A SASL client must log in again within this time (connections.max.reauth.ms). 0 = only when a token expires.";
-    #[scope(Restart)]
+    #[scope(Live, NEW_CONNECTIONS)]
     transaction_timeout_ms_max: u64 = "kafka.transaction_timeout_ms_max",
         Kind::Time { min_ms: 1, max_ms: 24 * DAY }, "1h", None,
         "Maximum timeout that a transactional producer may ask for (transaction.max.timeout.ms). Flink asks for 1h.";
+    #[scope(Live, "Members meet the new limit when they next join.")]
     group_session_timeout_ms_min: u64 = "kafka.group_session_timeout_ms_min",
         Kind::Time { min_ms: 1, max_ms: DAY }, "1s", None,
         "Minimum session timeout of a consumer group member (group.min.session.timeout.ms).";
+    #[scope(Live, "Members meet the new limit when they next join.")]
     group_session_timeout_ms_max: u64 = "kafka.group_session_timeout_ms_max",
         Kind::Time { min_ms: 1, max_ms: DAY }, "30m", None,
         "Maximum session timeout of a consumer group member (group.max.session.timeout.ms).";
+    #[scope(Live, "Members meet the new limit when they next join.")]
     group_members_max: u64 = "kafka.group_members_max", Kind::Count { min: 1, max: 1_000_000 }, "10000", None,
         "Maximum members per consumer group. Further joins are rejected (group.max.size).";
+    #[scope(Live, "Acts from a member's next heartbeat, unless its group has its own value.")]
     consumer_heartbeat_ms: u64 = "kafka.consumer_heartbeat_ms", Kind::Time { min_ms: 10, max_ms: 60_000 },
         "750ms", None,
         "Heartbeat interval of a member with group.protocol=consumer (group.consumer.heartbeat.interval.ms).";
+    #[scope(Live, "Acts from a member's next heartbeat, unless its group has its own value.")]
     consumer_session_ms: u64 = "kafka.consumer_session_ms", Kind::Time { min_ms: 100, max_ms: DAY }, "45s", None,
         "Session timeout of a member with group.protocol=consumer (group.consumer.session.timeout.ms).";
+    #[scope(Live, "A lower limit removes no group.")]
     groups_max: u64 = "kafka.groups_max", Kind::Count { min: 1, max: 10_000_000 }, "100000", None,
         "Maximum number of consumer groups. At the limit, new groups are rejected.";
+    #[scope(Local, EXPIRES_DATA)]
     offsets_retention_ms: u64 = "kafka.offsets_retention_ms", Kind::Time { min_ms: 1, max_ms: 3650 * DAY }, "7d", None,
         "How long an empty group keeps its committed offsets (offsets.retention.minutes).";
+    #[scope(Local, EXPIRES_DATA)]
     offsets_check_ms: u64 = "kafka.offsets_check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "10m", None,
         "Interval between checks for expired offsets (offsets.retention.check.interval.ms).";
+    #[scope(Live)]
     offset_metadata_bytes_max: u64 = "kafka.offset_metadata_bytes_max",
         Kind::Size { min: 0, max: 32 * KIB }, "4KiB", None,
         "Maximum size of a committed offset's metadata (offset.metadata.max.bytes).";

@@ -31,6 +31,10 @@ impl Head for RocketMq {
         RocketMq(Arc::new(Settings::new(Declared::from_values(values), node.clone())))
     }
 
+    fn reconfigure(&mut self, values: &Values, _node: &NodeInfo) {
+        Arc::make_mut(&mut self.0).declared = Declared::from_values(values);
+    }
+
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
         vec![Box::new(Registry::new(Declared::from_values(values)))]
     }

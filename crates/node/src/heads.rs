@@ -6,7 +6,7 @@
 use crate::settings::Settings;
 use contract::arguments::QueueArguments;
 use contract::service::Open;
-use contract::settings::{Declaration, Values};
+use contract::settings::{Conflict, Declaration, Values};
 use contract::{Head, Protocol};
 use kernel::Command;
 use kernel::api::coordinator::Coordinator;
@@ -18,6 +18,7 @@ use std::sync::Arc;
 pub struct Description {
     pub protocol: &'static Protocol,
     pub coordinators: fn(&Values) -> Vec<Box<dyn Coordinator>>,
+    pub conflicts: fn(&Values) -> Vec<Conflict>,
     pub purge: fn() -> Option<Command>,
     pub queue_arguments: fn() -> Option<Arc<dyn QueueArguments>>,
 }
@@ -27,6 +28,7 @@ impl Description {
         Description {
             protocol: H::PROTOCOL,
             coordinators: H::coordinators,
+            conflicts: H::conflicts,
             purge: H::purge,
             queue_arguments: H::queue_arguments,
         }
@@ -70,6 +72,10 @@ impl Heads {
 
     pub fn service_settings(self) -> impl Iterator<Item = &'static Declaration> {
         self.1.iter().flat_map(|service| service.settings)
+    }
+
+    pub fn conflicts(self, values: &Values) -> Vec<Conflict> {
+        self.0.iter().flat_map(|head| (head.conflicts)(values)).collect()
     }
 
     /// Makes the coordinators of all heads and services for one shard.

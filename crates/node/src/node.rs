@@ -155,6 +155,15 @@ impl Node {
         })
     }
 
+    /// Publishes a shard's part of the catalog, with the live settings in that part. Returns the previous catalog.
+    pub(crate) fn merge_catalog(&self, part: &Catalog) -> Arc<Catalog> {
+        let before = self.catalog.rcu(|catalog| catalog.merged(part));
+        if !Arc::ptr_eq(&before.access, &self.catalog.load().access) {
+            self.newest_settings();
+        }
+        before
+    }
+
     /// The settings under the newest revision that the catalog holds.
     pub fn newest_settings(&self) -> Arc<Current> {
         self.settings.refresh(|| self.catalog.load().access.documents.clone())

@@ -120,17 +120,30 @@ impl Outlet for NodeOutlet {
 pub fn start(pages: Arc<Pages>, offers: Vec<Offer>) {
     let (Some(node), Some(host), Some(id)) = (pages.node.get(), pages.host.get(), pages.node_id.get()) else { return };
     let watch = |assignment| Watch::new(host.clone(), assignment);
-    node.runtime.spawn(watch_cluster(
-        watch(Assignment::Cluster),
-        host.clone(),
-        node.clone(),
-        pages.about.alerts_interval,
-    ));
+    node.runtime.spawn(watch_cluster(watch(Assignment::Cluster), host.clone(), node.clone()));
     node.runtime.spawn(watch_node(watch(Assignment::Node(id.unsigned_abs())), pages.clone(), node.clone(), offers));
 }
 
 fn samples_max(node: &Node) -> usize {
     node.settings.current().loaded.settings.metrics_group_lag_series_max as usize
+}
+
+fn interval(node: &Node) -> Duration {
+    Duration::from_millis(node.settings.current().loaded.settings.alerts_interval_ms)
+}
+
+/// Waits for the next tick. A new `alerts.interval_ms` acts without waiting for the end of the old interval.
+async fn next_round(rounds: &mut Interval, node: &Node) {
+    let mut changes = node.settings.changes();
+    loop {
+        if rounds.period() != interval(node) {
+            *rounds = ticks(interval(node));
+        }
+        tokio::select! {
+            _ = rounds.tick() => return,
+            Ok(()) = changes.changed() => {}
+        }
+    }
 }
 
 fn ticks(period: Duration) -> Interval {
@@ -139,13 +152,13 @@ fn ticks(period: Duration) -> Interval {
     ticks
 }
 
-async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, interval: Duration) {
+async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>) {
     let mut looks = ticks(LOOK_INTERVAL);
-    let mut rounds = ticks(interval);
+    let mut rounds = ticks(interval(&node));
     let mut ownership = None;
     loop {
         let is_round = tokio::select! {
-            _ = rounds.tick() => true,
+            () = next_round(&mut rounds, &node) => true,
             _ = looks.tick() => false,
         };
         watch.look();
@@ -156,7 +169,7 @@ async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, i
         if std::mem::replace(&mut ownership, epoch) != epoch {
             // The first round waits a moment, so that the catalog has the last documents of the previous owner.
             watch.rest();
-            rounds = ticks(interval);
+            rounds = ticks(interval(&node));
         } else if is_round && epoch.is_some() {
             crate::turns::aside(watch.round(&NodeDetails::default(), samples_max(&node))).await;
         }
@@ -164,10 +177,10 @@ async fn watch_cluster(mut watch: Watch, host: Arc<dyn Host>, node: Arc<Node>, i
 }
 
 async fn watch_node(mut watch: Watch, pages: Arc<Pages>, node: Arc<Node>, offers: Vec<Offer>) {
-    let mut rounds = ticks(pages.about.alerts_interval);
+    let mut rounds = ticks(interval(&node));
     let mut throttled = Throttled { users: Vec::new(), throttle_count: 0, next_look: Instant::now() };
     loop {
-        rounds.tick().await;
+        next_round(&mut rounds, &node).await;
         throttled.look(&node).await;
         let log_stores = node.metrics.log_stores.seen.lock().clone();
         let stats = about::stats(&node);

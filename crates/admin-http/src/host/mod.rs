@@ -18,7 +18,7 @@ use crate::about;
 use crate::pages::Pages;
 use alerts::NodeOutlet;
 use bytes::Bytes;
-use contract::settings::Declaration;
+use contract::settings::{Declaration, Values};
 use contract::view::ConnectionView;
 use dialects::Dialects;
 use kernel::auth::Principal;
@@ -39,7 +39,7 @@ use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, 
 use ops::admin::host::{Compiled, Host, Link, Lock, Pending, Queries};
 use ops::admin::labels::Label;
 use ops::admin::limits::Reading;
-use ops::admin::settings::NodeSettings;
+use ops::admin::settings::{NodeSettings, Texts};
 use ops::admin::{AdminError, Result};
 use ops::alerts::Outlet;
 use ops::api::shapes::NodeAnswer;
@@ -127,6 +127,14 @@ impl Host for NodeHost {
 
     fn declared_settings(&self) -> Vec<&'static Declaration> {
         self.node.heads.settings().collect()
+    }
+
+    fn settings_conflict(&self, central: &Texts) -> Option<String> {
+        self.node.settings.conflict(central)
+    }
+
+    fn setting_values(&self) -> Arc<Values> {
+        self.node.settings.current().values.clone()
     }
 
     fn settings(&self) -> Arc<NodeSettings> {

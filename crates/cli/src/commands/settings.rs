@@ -118,11 +118,12 @@ impl Change {
         let SettingsDiff { to: revision, changes, .. } = parse(answer.clone())?;
         let line = |change: &ValueChange| {
             let setting = before.settings.iter().find(|setting| setting.name == change.name);
-            let note = match setting.map(|setting| (setting.source.as_str(), setting.scope.as_str())) {
+            let note = match setting.map(|setting| (&*setting.source, &*setting.scope, &*setting.scope_remark)) {
                 _ if before.ignores_central => " (this node ignores central settings)".to_owned(),
-                Some(("default" | "central", "restart")) => " (acts when a node restarts)".to_owned(),
-                Some(("default" | "central", _)) | None => String::new(),
-                Some((source, _)) => format!(" (this node keeps its own value: {source})"),
+                Some(("default" | "central", "restart", _)) => " (acts when a node restarts)".to_owned(),
+                Some(("default" | "central", _, "")) | None => String::new(),
+                Some(("default" | "central", _, remark)) => format!(". {remark}"),
+                Some((source, ..)) => format!(" (this node keeps its own value: {source})"),
             };
             format!("revision {revision}: {}{note}", words(change))
         };
@@ -154,6 +155,7 @@ fn show(api: &Api, parts: &[String], id: Option<u32>) -> Result<(), CommandError
         (Column::Text("SCOPE"), "scope"),
         (Column::Text("CENTRAL"), "central"),
         (Column::Text("PENDING"), "pending"),
+        (Column::Text("REMARK"), "scope_remark"),
     ];
     if !api.json {
         let note = if node.ignores_central { ", which this node ignores" } else { "" };

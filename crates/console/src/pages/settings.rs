@@ -90,13 +90,17 @@ fn values(view: &View, node: &NodeSettings, is_local: bool) -> Markup {
     let list = List { rows, total: Some(node.settings.len() as u64), next_after: None };
     Table::new(view, &list.rows)
         .text(("Setting", "配置项"), |it| {
-            html! { div.setting { strong { (it.name) } small.muted lang="en" { (it.meaning) } } }
+            html! { div.setting {
+                strong { (it.name) }
+                small.muted lang="en" { (it.meaning) }
+                @if !it.scope_remark.is_empty() { small lang="en" { (it.scope_remark) } }
+            } }
         })
         .text(("Value", "值"), |it| value(view, it))
         .text(("Source", "来源"), |it| source(view, &it.source))
         .text(("A change acts", "生效时机"), |it| {
             view.t(match it.scope.as_str() {
-                "live" => ("At once", "立即"),
+                "live" => ("Without a restart", "无需重启"),
                 "restart" => ("After a restart", "重启后"),
                 _ => ("Set on each node", "在各节点设置"),
             })

@@ -56,6 +56,7 @@ pub(crate) use assignors::Assignor;
 pub(crate) use consumer::patterns::TopicPattern;
 pub(crate) use consumer::state::{JOINS, SUSPENDS};
 
+use crate::settings::{Declared, group_settings};
 use crate::wire::messages::consumer_group_describe::DescribedConsumerGroup;
 use crate::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 use crate::wire::{ErrorCode, Text};
@@ -63,6 +64,7 @@ use bytes::Bytes;
 use configs::GroupConfigs;
 use consumer::state::ConsumerGroup;
 use contract::numbers::CoordinatorNumber;
+use contract::settings::Values;
 use group::{ActiveGroup, Requester, State};
 use kernel::Ctx;
 use kernel::api::coordinator::{
@@ -650,6 +652,9 @@ impl Coordinator for Groups {
             ShardChange::Catalog(catalog) => self.topics.catalog = catalog.clone(),
             ShardChange::ExpiryHold(hold) => self.is_expiry_held = hold.is_some(),
             ShardChange::Followed(pair) => self.configs.apply(pair),
+            ShardChange::Settings(values) => {
+                self.settings = group_settings(&Declared::from_values(Values::of_change(values)))
+            }
             _ => {}
         }
     }

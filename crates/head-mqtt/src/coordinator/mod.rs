@@ -35,6 +35,7 @@ use crate::{Settings, topic};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
+use contract::settings::Values;
 use kernel::api::coordinator::{
     Converter, Coordinator, CoordinatorCall, Decision, InlineCommand, InlineResult, Intent, KvPair, Mirroring,
     Properties, RequestClass, ShardChange, StateStore,
@@ -125,8 +126,6 @@ pub struct Sessions {
     held: BTreeSet<Key>,
     /// The capacity of the latest request.
     capacity: Capacity,
-    retained_bytes_max: usize,
-    sys_interval_ms: u64,
     /// The settings that all queues of a [`Table`] share.
     queue_settings: [Arc<QueueSettings>; 2],
     settings: Settings,
@@ -156,8 +155,6 @@ impl Sessions {
             expiry_hold_ms: None,
             held: BTreeSet::new(),
             capacity: Capacity::default(),
-            retained_bytes_max: settings.retained_bytes_max as usize,
-            sys_interval_ms: settings.sys_interval_ms,
             queue_settings: limits::queue_settings(settings, 0),
             settings: settings.clone(),
         }
@@ -415,6 +412,7 @@ impl Coordinator for Sessions {
             }
             ShardChange::ExpiryHold(hold_ms) => self.set_expiry_hold(hold_ms),
             ShardChange::LogCapacity(capacity) => self.change_log_capacity(capacity),
+            ShardChange::Settings(values) => self.settings = Settings::from_values(Values::of_change(values)),
             ShardChange::StorageBytes(bytes) => self.queue_settings = limits::queue_settings(&self.settings, bytes),
             _ => {}
         }
@@ -468,7 +466,9 @@ impl StateStore for Sessions {
         value: Bytes,
         _: &dyn Fn(model::TopicId) -> Option<model::TopicId>,
     ) -> Result<Vec<KvPair>, String> {
-        if key.first() == Some(&RETAINED) && self.store.retained_bytes() + value.len() > self.retained_bytes_max {
+        if key.first() == Some(&RETAINED)
+            && self.store.retained_bytes() + value.len() > self.settings.retained_bytes_max as usize
+        {
             return Err(format!("this site has reached {}", publishing::RETAINED_SETTING));
         }
         Ok(vec![KvPair { key, value: Some(value) }])

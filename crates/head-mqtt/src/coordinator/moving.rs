@@ -53,8 +53,6 @@ impl Sessions {
             expiry_hold_ms: _,
             held: _,
             shares_client_ids: _,
-            retained_bytes_max: _,
-            sys_interval_ms: _,
             queue_settings: _,
             settings: _,
         } = self;

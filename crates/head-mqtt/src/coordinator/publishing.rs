@@ -87,7 +87,7 @@ impl Sessions {
     }
 
     pub(super) fn retained_capacity(&self, capacity: &Capacity) -> Capacity {
-        let bytes_max = self.retained_bytes_max as u64;
+        let bytes_max = self.settings.retained_bytes_max;
         let used_bytes = self.store.retained_bytes() as u64;
         capacity.for_messages().within(Bound { setting: RETAINED_SETTING, bytes_max, used_bytes })
     }
@@ -99,7 +99,7 @@ impl Sessions {
         let topic = message.topic;
         let growth = self.retained_growth(namespace, message);
         // No caller's share applies, so wills leave a tenth of the limit to other owners.
-        if growth > 0 && self.store.retained_bytes() + growth > self.retained_bytes_max / 10 * 9 {
+        if growth > 0 && self.store.retained_bytes() + growth > self.settings.retained_bytes_max as usize / 10 * 9 {
             Requester::default().refused(format_args!("topic {topic}"), RETAINED_SETTING, "a will is not retained");
             // A stale "online" would mislead more than no retained message.
             return self.retain(namespace, &Message { payload: &[], ..*message });

@@ -169,7 +169,7 @@ impl Sessions {
         }
         self.publish_changes(namespace);
         // Aligned times merge the timers that subscribers start when they come and go.
-        let next_ms = (now_ms + 1).next_multiple_of(self.sys_interval_ms);
+        let next_ms = (now_ms + 1).next_multiple_of(self.settings.sys_interval_ms);
         self.store.wake_at(next_ms, timer);
         let stats = self.stats_of(namespace);
         if stats.census_ms <= now_ms {

@@ -30,6 +30,7 @@ use crate::errors::Error;
 use crate::settings::Declared;
 use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
+use contract::settings::Values;
 use kernel::Ctx;
 use kernel::api::coordinator::{
     Coordinator, CoordinatorCall, Decision, GroupPosition, InlineResult, Intent, KvPair, Mirroring, Properties,
@@ -347,6 +348,7 @@ impl Coordinator for Registry {
     fn observe(&mut self, change: ShardChange<'_>) {
         match change {
             ShardChange::Access(access) => self.access = access.clone(),
+            ShardChange::Settings(values) => self.declared = Declared::from_values(Values::of_change(values)),
             ShardChange::ExpiryHold(hold) => self.is_expiry_held = hold.is_some(),
             _ => {}
         }

@@ -411,6 +411,10 @@ pub enum ShardChange<'a> {
     ExpiryHold(Option<u64>),
     /// The size of the disk, for limits that are a share of it. Comes once, before the first request.
     StorageBytes(u64),
+    /// The node's settings, in a type that only the node and the heads know. They arrive between two decisions, and
+    /// the log does not hold them, so [`StateStore::apply`] must not depend on them. The first timeout may come before
+    /// the central values, so no value from here may decide when stored data expires.
+    Settings(&'a dyn core::any::Any),
     /// A pair of the coordinator whose [`Properties::follower`] this one is. The rules of [`StateStore::apply`] hold,
     /// but the follower's snapshot leaves the pair out.
     Followed(&'a KvPair),

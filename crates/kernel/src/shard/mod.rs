@@ -185,6 +185,11 @@ impl Shard {
         self.journal.set_memory_pressure(is_pressed);
     }
 
+    /// Passes the node's settings to the coordinators: see [`ShardChange::Settings`].
+    pub fn set_settings(&mut self, settings: &dyn core::any::Any) {
+        self.journal.notify_coordinators(ShardChange::Settings(settings));
+    }
+
     /// Tells how much fetch memory the shard may use without a reservation until the next call (`api/demand.rs`).
     ///
     /// A driver with a memory budget calls this before each drain, and must answer every [`crate::api::queue::Demand`].

@@ -25,6 +25,9 @@ impl Head for Sites {
         Sites(super::site::identify(node))
     }
 
+    /// No live setting concerns links, and a new head would lack the fingerprint.
+    fn reconfigure(&mut self, _values: &Values, _node: &NodeInfo) {}
+
     fn open(&self, peer: &Peer) -> End {
         End::accept(peer, self.0.clone())
     }

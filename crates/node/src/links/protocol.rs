@@ -2,12 +2,13 @@
 //! The name and the settings under which the connections of links appear beside those of clients.
 
 use contract::Protocol;
-use contract::settings::Kind;
+use contract::settings::{Kind, OWN_ADDRESS};
 use kernel::api::origin::Origin;
 
 contract::declare_settings! {
     pub struct Settings;
 
+    #[scope(Local, OWN_ADDRESS)]
     bind: Option<core::net::SocketAddr> = "links.bind", Kind::AddressOrOff, "off", Some(("links", "ADDR")),
         "Address at which other sites dial their mirrors and copies, or off. A site that only dials needs none.";
 }

@@ -76,9 +76,9 @@ pub(crate) fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Share
 }
 
 /// Accepts clients until the node stops.
-async fn run<H: Head>(Bound { mut socket, endpoint }: Bound, head: H, shared: Arc<Shared>) {
-    let bounds = Bounds { output_bytes_max: head.unsent_bytes_max() };
-    let mut advertiser = Advertiser::new(head, endpoint.clone());
+async fn run<H: Head>(Bound { mut socket, endpoint }: Bound, mut head: H, shared: Arc<Shared>) {
+    let mut settings_edition = 0;
+    let mut advertiser = Advertiser::new(head.clone(), endpoint.clone());
     let forwarders = Forwarders::find(&shared.node.settings.current().loaded.settings);
     let mut stop = shared.stop.subscribe();
     loop {
@@ -88,12 +88,16 @@ async fn run<H: Head>(Bound { mut socket, endpoint }: Bound, head: H, shared: Ar
         };
         match accepted {
             Ok(incoming) => {
+                if let Some(values) = shared.node.settings.newer_than(&mut settings_edition) {
+                    head.reconfigure(&values, &shared.info);
+                    advertiser = Advertiser::new(head.clone(), endpoint.clone());
+                }
                 let open = |local, peer: &Peer| {
                     let dialled = forwarders.as_ref().map_or(local, |known| known.dialled(local, peer.address));
                     advertiser.head_at(dialled).open(peer)
                 };
                 if let Some(accepted) = admit(&shared, &endpoint, incoming, open) {
-                    start(accepted, endpoint.tls.as_ref(), bounds);
+                    start(accepted, endpoint.tls.as_ref(), Bounds { output_bytes_max: head.unsent_bytes_max() });
                 }
             }
             Err(error) => {

@@ -41,7 +41,7 @@ pub fn start(node: &Arc<Node>, settings: &Settings, node_id: u32) {
     crate::process::logging::audit::WAITING.set_log_size(settings.audit_bytes_max);
     let trace = OwnTopic::new(system::TRACE, settings.trace_bytes_max, DAY_MS);
     node.own_records.config.get_or_init(|| Config { node_id, audit, trace });
-    node.own_records.is_tracing.store(settings.trace, Ordering::Relaxed);
+    node.own_records.set_tracing(settings.trace);
     node.runtime.spawn(audit::run(node.clone()));
     node.runtime.spawn(trace::run(node.clone()));
     node.runtime.spawn(follow_settings(node.clone()));

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 pub struct OwnRecords {
     /// Set by [`super::start`].
     pub(super) config: OnceLock<Config>,
-    pub(super) is_tracing: AtomicBool,
+    is_tracing: AtomicBool,
     /// The node is writing its last checkpoint, which no record may follow.
     pub(super) is_closed: AtomicBool,
     pub(super) audit: AuditWriter,
@@ -71,6 +71,10 @@ impl OwnRecords {
     #[inline]
     pub fn is_tracing(&self) -> bool {
         self.is_tracing.load(Ordering::Relaxed)
+    }
+
+    pub fn set_tracing(&self, is_on: bool) {
+        self.is_tracing.store(is_on, Ordering::Relaxed);
     }
 
     /// `None` before the start and after the stop.

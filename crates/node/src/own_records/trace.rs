@@ -30,7 +30,7 @@ const RECORD_RUNS_MAX: usize = 256;
 
 pub(super) async fn run(node: Arc<Node>) {
     node.own_records.trace.progress.lock().await.harvested_ms = node.clock.now().wall_ms;
-    while node.own_records.is_tracing() {
+    loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         store(node.clone()).await;
         let Clients { ids, ended } = &mut *node.own_records.trace.clients.lock();

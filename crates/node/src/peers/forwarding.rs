@@ -433,7 +433,7 @@ impl State {
             }
             Output::Disconnect(peer, why) => self.disconnect(peer, why),
             Output::Catalog(part) => {
-                let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                let before = node.merge_catalog(&part);
                 deferred.left.extend(before.namespaces_left_in(&part));
                 deferred.has_new_access |= !Arc::ptr_eq(&before.access, &node.catalog.load().access);
             }

@@ -5,22 +5,27 @@
 //! the registry held that value at the node's start, and is pending otherwise.
 //! Must not know: how a part of the node acts on a live value, or how central values change.
 //!
-//! Invariant: a central value that this version cannot read costs a warning, and never the start.
+//! Invariant: a central value that this version cannot read, or that conflicts with one of the node's own values,
+//! costs a warning, and never the start.
 
 use super::{Loaded, Settings, Source, show};
-use contract::settings::{Declaration, Scope};
+use contract::settings::{Conflict, Declaration, Scope, Values};
 use kernel::auth::documents::Documents;
-use ops::admin::settings::{Central, NodeSettings, Setting, read_central};
+use ops::admin::settings::{Central, NodeSettings, Setting, Texts, read_central};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use tokio::sync::watch;
 
 /// Follows the central values in the catalog.
 pub struct Effective {
     /// The file, the environment and the flags.
     own: Loaded,
     current: Mutex<Arc<Current>>,
+    /// Counts the changes of `current`. Each turn of a shard reads the count, so it needs no lock.
+    edition: AtomicU64,
+    changes: watch::Sender<()>,
     /// Each turn of a connection reads these two, so they need no lock.
     write_stall_us: AtomicU64,
     request_us_max: AtomicU64,
@@ -29,6 +34,8 @@ pub struct Effective {
 /// The node's settings under one revision.
 pub struct Current {
     pub loaded: Loaded,
+    /// The values of `loaded`, for the parts that do not know that type.
+    pub values: Arc<Values>,
     pub report: Arc<NodeSettings>,
     /// The document that held the central values.
     document: Option<Arc<str>>,
@@ -41,6 +48,8 @@ impl Effective {
         let effective = Effective {
             own,
             current: Mutex::new(Arc::new(current)),
+            edition: AtomicU64::new(0),
+            changes: watch::Sender::new(()),
             write_stall_us: Default::default(),
             request_us_max: Default::default(),
         };
@@ -50,6 +59,29 @@ impl Effective {
 
     pub fn current(&self) -> Arc<Current> {
         self.current.lock().clone()
+    }
+
+    /// Returns the values if they have changed since the edition `seen`, and advances `seen`. A caller starts with 0.
+    #[inline]
+    pub fn newer_than(&self, seen: &mut u64) -> Option<Arc<Values>> {
+        let edition = self.edition.load(Acquire);
+        (std::mem::replace(seen, edition) != edition).then(|| self.current().values.clone())
+    }
+
+    /// Wakes its holder after each later change.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Explains why these central values do not work together, on this node or on a node without values of its own.
+    pub fn conflict(&self, central: &Texts) -> Option<String> {
+        let mut plain = self.own.clone();
+        plain.values = super::defaults(plain.heads);
+        plain.sources.values_mut().for_each(|source| *source = Source::Default);
+        [&self.own, &plain].into_iter().find_map(|own| {
+            let merged = merge(own, central);
+            central_conflicts(&merged).first().map(|conflict| explain(&merged, conflict))
+        })
     }
 
     /// `connections.write_stall_ms`, in microseconds.
@@ -93,25 +125,23 @@ impl Effective {
         loaded.settings = Settings::from_values(&loaded.values);
         self.set_timeouts(&loaded.settings);
         *current = Arc::new(Current::new(loaded, &next_start, &central, Central::text(documents).cloned()));
+        self.edition.fetch_add(1, Release);
+        self.changes.send_replace(());
         current.clone()
     }
 
     /// Returns the values and the sources that a start would have.
     fn with_central(&self, central: &Central) -> Loaded {
-        let mut merged = self.own.clone();
         if self.own.settings.ignore_central_settings {
-            return merged;
+            return self.own.clone();
         }
-        for (name, text) in &central.values {
-            let setting = self.own.heads.settings().find(|setting| setting.name == name);
-            let setting = setting.ok_or_else(|| format!("unknown setting {name}"));
-            match setting.and_then(|setting| Ok((setting.name, read_central(setting, text)?))) {
-                Ok((name, value)) if self.own.sources[name] == Source::Default => {
-                    merged.values.0.insert(name, value);
-                    merged.sources.insert(name, Source::Central);
-                }
-                Ok(_) => {}
-                Err(why) => tracing::warn!(why, "the node ignores a central setting"),
+        let mut merged = merge(&self.own, &central.values);
+        // The node that stored the values could not know this node's own.
+        for conflict in central_conflicts(&merged) {
+            tracing::warn!(why = explain(&merged, &conflict), "the node ignores a central setting");
+            for name in conflict.names {
+                merged.values.0.insert(name, self.own.values.0[name].clone());
+                merged.sources.insert(name, self.own.sources[name].clone());
             }
         }
         merged
@@ -131,6 +161,7 @@ impl Current {
             Setting {
                 name: setting.name.to_owned(),
                 scope: setting.scope.name().to_owned(),
+                scope_remark: setting.scope_remark.to_owned(),
                 value: setting.kind.write(value),
                 source: loaded.sources[setting.name].to_string(),
                 central: central.values.get(setting.name).cloned(),
@@ -143,6 +174,39 @@ impl Current {
         let revision = central.revision;
         let ignores_central = loaded.settings.ignore_central_settings;
         let report = NodeSettings { revision, ignores_central, settings: show::shown(&loaded).map(row).collect() };
-        Current { loaded, report: Arc::new(report), document }
+        Current { values: Arc::new(loaded.values.clone()), loaded, report: Arc::new(report), document }
     }
+}
+
+/// Puts the central values in place of the defaults of `own`.
+fn merge(own: &Loaded, central: &Texts) -> Loaded {
+    let mut merged = own.clone();
+    for (name, text) in central {
+        let setting = own.heads.settings().find(|setting| setting.name == name);
+        let setting = setting.ok_or_else(|| format!("unknown setting {name}"));
+        match setting.and_then(|setting| Ok((setting.name, read_central(setting, text)?))) {
+            Ok((name, value)) if own.sources[name] == Source::Default => {
+                merged.values.0.insert(name, value);
+                merged.sources.insert(name, Source::Central);
+            }
+            Ok(_) => {}
+            Err(why) => tracing::warn!(why, "the node ignores a central setting"),
+        }
+    }
+    merged
+}
+
+/// The conflicts in which a central value has a part.
+fn central_conflicts(merged: &Loaded) -> Vec<Conflict> {
+    let mut conflicts = merged.heads.conflicts(&merged.values);
+    conflicts.retain(|conflict| conflict.names.iter().any(|name| merged.sources[name] == Source::Central));
+    conflicts
+}
+
+fn explain(merged: &Loaded, conflict: &Conflict) -> String {
+    let [first, second] = conflict.names.map(|name| {
+        let value = super::declaration(merged.heads, name).kind.write(&merged.values.0[name]);
+        format!("{name} ({value}, {})", merged.sources[name])
+    });
+    format!("{first} {} {second}", conflict.rule)
 }

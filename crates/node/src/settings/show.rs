@@ -2,7 +2,7 @@
 //! `polylog settings` prints all settings as a table or as JSON.
 
 use super::{Loaded, Settings};
-use contract::settings::{Declaration, Scope};
+use contract::settings::Declaration;
 use serde::Serialize;
 use std::fmt::Write;
 
@@ -38,10 +38,7 @@ pub fn table(loaded: &Loaded) -> String {
     };
     line(&headings, "");
     for (row, setting) in rows.iter().zip(shown(loaded)) {
-        match setting.scope {
-            Scope::Local => line(row, setting.meaning),
-            scope => line(row, &format!("{} [{}]", setting.meaning, scope.name())),
-        }
+        line(row, format!("{}\n    [{}] {}", setting.meaning, setting.scope.name(), setting.scope_remark).trim_end());
     }
     text.push_str(
         "\nPrecedence, highest first: flags, environment, file (--config FILE.toml), central, defaults.\nThis list \
@@ -76,6 +73,7 @@ struct Row {
     value: String,
     source: String,
     scope: &'static str,
+    scope_remark: &'static str,
     allowed: String,
     flag: Option<String>,
     env: String,
@@ -98,6 +96,7 @@ pub fn json(loaded: &Loaded) -> Result<String, serde_json::Error> {
                 value: setting.kind.write(value),
                 source: source.to_string(),
                 scope: setting.scope.name(),
+                scope_remark: setting.scope_remark,
                 allowed: setting.kind.range(),
                 flag: setting.flag.map(|(flag, _)| format!("--{flag}")),
                 env: setting.env(),

@@ -176,6 +176,8 @@ struct Occupant {
     ownership: Option<OwnedEpoch>,
     /// The mail of the current turn. Between drains, the buffer is empty and keeps room for `MAIL_MAX` items at most.
     mails: Vec<Mail>,
+    /// The edition of the settings that the shard's coordinators have.
+    settings_edition: u64,
 }
 
 /// One epoch of a shard whose log is in a bucket.
@@ -248,7 +250,12 @@ impl ShardMailbox {
             traffic: Default::default(),
             is_crowded: AtomicBool::new(false),
             is_served: tokio::sync::watch::Sender::new(shard.is_some()),
-            token: Mutex::new(shard.map(|shard| Occupant { shard, ownership: None, mails: Vec::new() })),
+            token: Mutex::new(shard.map(|shard| Occupant {
+                shard,
+                ownership: None,
+                mails: Vec::new(),
+                settings_edition: 0,
+            })),
             problem: Mutex::default(),
             broken: AtomicBool::new(false),
             handed_over: AtomicBool::new(false),
@@ -263,7 +270,12 @@ impl ShardMailbox {
         let mut token = self.token.lock();
         assert!(token.is_none(), "shard {} is open twice", self.id);
         self.drop_mail();
-        *token = Some(Occupant { shard, ownership: Some(OwnedEpoch { lease_end_us: 0, io }), mails: Vec::new() });
+        *token = Some(Occupant {
+            shard,
+            ownership: Some(OwnedEpoch { lease_end_us: 0, io }),
+            mails: Vec::new(),
+            settings_edition: 0,
+        });
     }
 
     /// Lets the shard run until [`s3::now_us`] reaches `end_us`. Call `drain` afterwards.
@@ -453,7 +465,7 @@ impl ShardMailbox {
         mut token: MutexGuard<'_, Option<Occupant>>,
         after: &mut DeferredWakeups,
     ) -> Stopped {
-        let Some(Occupant { shard, ownership, mails }) = &mut *token else {
+        let Some(Occupant { shard, ownership, mails, settings_edition }) = &mut *token else {
             self.drop_mail();
             return Stopped::Empty;
         };
@@ -473,6 +485,9 @@ impl ShardMailbox {
             let now = node.clock.now();
             shard.set_spare_bytes(node.spare_bytes());
             shard.set_tracing(node.own_records.is_tracing());
+            if let Some(values) = node.settings.newer_than(settings_edition) {
+                shard.set_settings(&*values);
+            }
             if ownership.is_some() {
                 let commands = mails.iter().filter_map(Mail::sender).count();
                 self.traffic[0].fetch_add(mails.iter().map(Mail::bytes).sum::<usize>() as u64, Ordering::Relaxed);
@@ -599,7 +614,7 @@ impl ShardMailbox {
             }
             // Home shards publish from different threads; `rcu` repeats a merge that lost the race.
             Effect::Catalog(part) => {
-                let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                let before = node.merge_catalog(&part);
                 after.left.extend(before.namespaces_left_in(&part));
                 if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &node.catalog.load().access) {
                     // A shard needs the tables only for its next command, and that command drains the mailbox.

@@ -15,6 +15,7 @@ use super::queues::NewQueue;
 use super::rules::{NewRule, Rule};
 use super::{Admin, Fields, Result, Scope};
 use bytes::Bytes;
+use contract::settings::Values;
 use kernel::Command;
 use kernel::api::command::TopicSettings;
 use kernel::api::origin::Origin;
@@ -193,7 +194,7 @@ pub type Commits = Vec<Committed>;
 
 /// Validates topic settings. A new group belongs to this dialect unless the request names another protocol.
 pub trait LogDialect: GroupDialect {
-    fn default_partition_count(&self) -> u32;
+    fn default_partition_count(&self, values: &Values) -> u32;
 
     /// Deletes the dynamic configs of the scope's namespace.
     fn delete_configs<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<()>>;

@@ -17,7 +17,7 @@ use crate::history::Recorder;
 use crate::metrics::departures::Departures;
 use crate::peers::{Peers, PeersChange};
 use bytes::Bytes;
-use contract::settings::Declaration;
+use contract::settings::{Declaration, Values};
 use contract::view::ConnectionView;
 use kernel::auth::Principal;
 use kernel::auth::entries::{Namespace, UserDefinition};
@@ -30,6 +30,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_schemas::shapes::Resolved;
 use sql_api::query::Request;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -79,6 +80,12 @@ pub trait Host: Send + Sync {
 
     /// The declarations of the node's and the heads' settings.
     fn declared_settings(&self) -> Vec<&'static Declaration>;
+
+    /// Explains why these central values, each valid alone, do not work together.
+    fn settings_conflict(&self, central: &BTreeMap<String, String>) -> Option<String>;
+
+    /// The values that the node uses now.
+    fn setting_values(&self) -> Arc<Values>;
 
     /// This node's settings under the newest revision that its catalog holds.
     fn settings(&self) -> Arc<NodeSettings>;

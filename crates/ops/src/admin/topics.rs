@@ -246,7 +246,8 @@ impl Admin {
         let scope = self.enter_audited(namespace)?;
         let dialect = self.host.log_dialect();
         dialect.check_topic_name(&scope, name)?;
-        let partition_count = change.partition_count.unwrap_or_else(|| dialect.default_partition_count());
+        let partition_count =
+            change.partition_count.unwrap_or_else(|| dialect.default_partition_count(&self.host.setting_values()));
         // The kind of topic decides which of the broker's defaults it inherits.
         let blank = TopicSettings { is_indexed: change.indexed.unwrap_or_default(), ..TopicSettings::default() };
         let settings =

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Hands each new revision of the live settings to the parts that keep a copy of a value.
 //!
-//! Fairness, `/metrics` and the console read their settings at each use instead.
+//! Listeners and shards ask `Effective::newer_than`, and all other parts read their settings at each use.
 //! Must not know: where a value comes from.
 
 use super::listeners::ConnectionCapacity;
@@ -12,26 +12,19 @@ use node::settings::central::Current;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A look compares one short text. The goal of two seconds leaves the rest to the catalog's way between nodes.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-
 /// Acts on the present settings, and then on each new revision until the runtime ends.
 pub fn follow(shared: &Arc<Shared>, capacity: ConnectionCapacity) {
     let runtime = &shared.node.runtime;
     let shared = shared.clone();
-    let mut applied = shared.node.newest_settings();
+    let mut changes = shared.node.settings.changes();
+    let applied = shared.node.newest_settings();
     apply_settings(&shared, &capacity, &applied);
     if applied.report.ignores_central {
         tracing::warn!("the node ignores the central settings until a start without ignore_central_settings");
     }
     runtime.spawn(async move {
-        loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            let newest = shared.node.newest_settings();
-            if !Arc::ptr_eq(&newest, &applied) {
-                apply_settings(&shared, &capacity, &newest);
-                applied = newest;
-            }
+        while changes.changed().await.is_ok() {
+            apply_settings(&shared, &capacity, &shared.node.settings.current());
         }
     });
 }
@@ -42,6 +35,7 @@ fn apply_settings(shared: &Shared, capacity: &ConnectionCapacity, current: &Curr
     let report = &current.report;
     logging::set_level(&settings.log_level);
     node.logins.set_failure_delay(Duration::from_millis(settings.auth_failure_delay_ms));
+    node.own_records.set_tracing(settings.trace);
     let counts = capacity.counts(settings);
     shared.admission.set_limits(counts);
     *node.connection_limits.of_node.lock() = Some(counts);

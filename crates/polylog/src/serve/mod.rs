@@ -91,7 +91,6 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let mut info = node_info(settings, &storage, &runtime);
     let about = About {
         cluster_id: storage.cluster_id.clone(),
-        alerts_interval: Duration::from_millis(settings.alerts_interval_ms),
         started_at_ms: parts.clock.now().wall_ms,
         started,
         memory: memory.clone(),
@@ -174,7 +173,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     };
     report.announce(settings, ready_fd, &notify)?;
 
-    let code = stop::wait(signals, &shared, threads, member, &notify, loaded);
+    let code = stop::wait(signals, &shared, threads, member, &notify);
     // A failed node must leave its directory alone.
     if !node.failure.happened() {
         server.save_history();

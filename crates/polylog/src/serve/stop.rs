@@ -32,20 +32,15 @@ const EXIT_WITHOUT_BACKUP: u8 = 75;
 pub const STOP_POLL: Duration = Duration::from_millis(5);
 
 /// Blocks until the node has stopped, and returns the exit code.
-pub fn wait(
-    mut signals: Signals,
-    shared: &Shared,
-    threads: Threads,
-    member: Option<Member>,
-    notify: &Notify,
-    loaded: &Loaded,
-) -> u8 {
+pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, member: Option<Member>, notify: &Notify) -> u8 {
     let node = &shared.node;
     let runtime = &shared.node.runtime;
     let ending = runtime.block_on(signals.or_failure(node));
     let code = match ending {
         Ending::Asked(signal) => {
             tracing::info!(signal, "stopping");
+            let current = node.settings.current();
+            let loaded = &current.loaded;
             notify.stopping(&format!("stopping after {signal}"));
             node.health.stopping();
             node.sql_worker.stop();

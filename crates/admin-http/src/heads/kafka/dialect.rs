@@ -6,6 +6,7 @@
 
 use super::share;
 use contract::Head;
+use contract::settings::Values;
 use head_kafka::coordinator::GROUPS;
 use head_kafka::coordinator::messages::{
     Answer, Ask, Commit, CommitPartition, CommitTopic, Delete, Describe, FetchOffsets, List,
@@ -26,12 +27,11 @@ use std::sync::Arc;
 pub struct KafkaDialect {
     pub node_id: i32,
     pub has_bucket: bool,
-    pub default_partition_count: u32,
 }
 
 impl LogDialect for KafkaDialect {
-    fn default_partition_count(&self) -> u32 {
-        self.default_partition_count
+    fn default_partition_count(&self, values: &Values) -> u32 {
+        values.get::<u64>("kafka.default_partitions") as u32
     }
 
     fn delete_configs<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<()>> {

@@ -12,9 +12,8 @@ use crate::plug::Plug;
 use dialect::KafkaDialect;
 
 pub const PLUG: Plug = Plug {
-    dialects: |values, node| {
-        let default_partition_count = values.get::<u64>("kafka.default_partitions") as u32;
-        let dialect = KafkaDialect { node_id: node.node_id, has_bucket: node.has_bucket, default_partition_count };
+    dialects: |_, node| {
+        let dialect = KafkaDialect { node_id: node.node_id, has_bucket: node.has_bucket };
         vec![Dialect::Logs(Box::new(dialect))]
     },
     exporter: Some(|_| Box::<metrics::LagExporter>::default()),

@@ -28,7 +28,9 @@ impl Runner {
     where
         F: Future<Output = Outcome<T>> + Send + 'static,
     {
-        let mut tasks = Tasks::new(self.0.0.clone(), ClientMemory::default(), random::seed(), host.now());
+        let mut head = self.0.clone();
+        head.reconfigure(&host.setting_values(), &NodeInfo::default());
+        let mut tasks = Tasks::new(head.0, ClientMemory::default(), random::seed(), host.now());
         tasks.spawn(Arc::new(ctx.clone()), start);
         loop {
             tasks.observe(host.now(), &host.catalog());

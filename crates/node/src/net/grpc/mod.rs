@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use contract::arguments::QueueArguments;
 use contract::grpc::Service;
 use contract::login::DriverRequest;
-use contract::settings::Values;
+use contract::settings::{Conflict, Values};
 use contract::view::ClientView;
 use contract::{
     Activity, Close, Event, Head, Limits, MachineHead, NodeInfo, Peer, Protocol, Served, Session, Stream, Submission,
@@ -60,6 +60,14 @@ impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
 
     fn new(values: &Values, node: &NodeInfo) -> Self {
         WithGrpc { head: H::new(values, node) }
+    }
+
+    fn reconfigure(&mut self, values: &Values, node: &NodeInfo) {
+        self.head.reconfigure(values, node);
+    }
+
+    fn conflicts(values: &Values) -> Vec<Conflict> {
+        H::conflicts(values)
     }
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {

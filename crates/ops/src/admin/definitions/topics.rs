@@ -114,7 +114,7 @@ async fn put(object: &Object) -> Result<()> {
     let dialect = scope.host.log_dialect();
     // RocketMQ allows two more letters than Kafka.
     dialect.check_topic_name(&scope, &object.name().replace(['%', '|'], "-"))?;
-    let count = count.unwrap_or_else(|| dialect.default_partition_count());
+    let count = count.unwrap_or_else(|| dialect.default_partition_count(&scope.host.setting_values()));
     topics::declare(&scope, object.name(), wanted_settings(&scope, object, None).await?, count).await
 }
 

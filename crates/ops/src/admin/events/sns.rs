@@ -168,7 +168,7 @@ async fn create_topic(scope: &Scope, name: &str, is_fifo: bool, own: BTreeMap<St
     let dialect = scope.host.log_dialect();
     dialect.check_topic_name(scope, name)?;
     // One partition gives a FIFO topic one sequence of numbers.
-    let count = if is_fifo { 1 } else { dialect.default_partition_count() };
+    let count = if is_fifo { 1 } else { dialect.default_partition_count(&scope.host.setting_values()) };
     let blank = TopicSettings::default();
     // Compaction would delete the earlier messages of a group, and refuse messages without one.
     let changes = [("max.message.bytes", BATCH_BYTES_MAX.to_string()), ("cleanup.policy", "delete".to_owned())];

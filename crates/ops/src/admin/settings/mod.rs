@@ -137,7 +137,8 @@ impl Admin {
     }
 
     /// # Errors
-    /// `Invalid` for an unknown or local setting and for a bad value. `Conflict` if a newer revision exists.
+    /// `Invalid` for an unknown or local setting and for a bad value or combination. `Conflict` if a newer revision
+    /// exists.
     pub async fn change_settings(&self, change: &SettingsChange) -> Result<SettingsDiff> {
         let documents = self.settings_documents()?;
         let mut values = Central::read(&documents)?.values;
@@ -198,6 +199,9 @@ impl Admin {
         let changes = revisions::differences(&before.values, &values);
         if changes.is_empty() {
             return Ok(SettingsDiff { from: seen_revision, to: seen_revision, changes });
+        }
+        if let Some(why) = self.host.settings_conflict(&values) {
+            return Err(AdminError::invalid(why));
         }
         let caller = self.trusted("");
         let number = seen_revision + 1;

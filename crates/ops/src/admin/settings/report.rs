@@ -22,6 +22,9 @@ pub struct Setting {
     pub name: String,
     /// A central value acts at once (`live`), from a node's next start (`restart`), or is refused (`local`).
     pub scope: String,
+    /// Why the setting is not live. For a live setting, the things that a change does not reach, or nothing.
+    #[serde(default)]
+    pub scope_remark: String,
     /// The value that the node uses now.
     pub value: String,
     /// The origin of `value`: `default`, `central`, `file, line N`, `environment` or `flag`.

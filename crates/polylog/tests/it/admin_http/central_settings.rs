@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Central settings on the real binary: each live setting acts, and revisions survive kills and reach every node.
+//! Central settings on the real binary: revisions are checked, survive kills and reach every node.
 
 use super::admin::Broker;
 use super::http::commit;
@@ -35,6 +35,35 @@ fn shown(node: &Node, name: &str) -> Value {
 
 fn partition_count(node: &Node, topic: &str) -> usize {
     Client::connect(node.kafka).make_topic(topic).topics[0].partitions.len()
+}
+
+/// The coordinator of RocketMQ chooses this count.
+fn queue_count(node: &Node, topic: &str) -> usize {
+    RocketMqClient::connect(node).send(&format!("topic={topic}"), "", "x");
+    partition_count(node, topic)
+}
+
+#[test]
+fn after_a_kill_coordinators_have_the_central_values_but_none_that_conflicts_with_the_nodes_own() {
+    let mut broker = Broker::start();
+    settings(&broker.node, "set rocketmq.default_queues=5 kafka.consumer_heartbeat_ms=20s");
+    broker.node.kill();
+    let node = &Node::start_with(&broker.dir.data(), &[("POLYLOG_KAFKA_CONSUMER_SESSION_MS", "10s")]);
+    assert_eq!(queue_count(node, "a"), 5);
+    assert_eq!(shown(node, "kafka.consumer_heartbeat_ms"), json!(["750ms", "default", null]));
+    node.logged(&[("why", "must be shorter than kafka.consumer_session_ms (10s, environment)")]);
+}
+
+#[test]
+fn no_setting_that_controls_access_or_names_a_file_takes_a_central_value() {
+    let parts =
+        "insecure_ admin. auth. oauth. encryption. egress. http. tls_ _file _dir bind admit_ client_ids .program";
+    for row in Broker::start().ok("GET /v1/settings")["settings"].as_array().unwrap() {
+        let name = row["name"].as_str().unwrap();
+        if parts.split(' ').any(|part| name.contains(part)) && name != "auth.failure_delay_ms" {
+            assert!(row["scope"] == "local" && !row["scope_remark"].as_str().unwrap().is_empty(), "{row}");
+        }
+    }
 }
 
 #[test]
@@ -99,14 +128,14 @@ fn limits_on_connections_act_at_once_and_timeouts_reach_open_connections() {
 fn a_pending_value_acts_after_a_kill_unless_the_node_overrides_or_ignores_it() {
     let mut broker = Broker::start();
     let values = "kafka.default_partitions=3 amqp.heartbeat_ms=7s mqtt.receive_max=77 rocketmq.body_bytes_max=1KiB";
-    settings(&broker.node, &format!("set {values} connections.max=900"));
-    assert_eq!(shown(&broker.node, "kafka.default_partitions"), json!(["1", "default", "3"]));
-    assert_eq!((partition_count(&broker.node, "a"), broker.node.stat("polylog_settings_pending")), (1, 4));
+    settings(&broker.node, &format!("set {values} connections.max=900 history.bytes_max=2MiB"));
+    assert_eq!(shown(&broker.node, "history.bytes_max"), json!(["32MiB", "default", "2MiB"]));
+    assert_eq!((partition_count(&broker.node, "a"), broker.node.stat("polylog_settings_pending")), (3, 1));
 
     broker.node.kill();
     broker.node = Node::start_with(&broker.dir.data(), &[("POLYLOG_CONNECTIONS_MAX", "800")]);
     let node = &broker.node;
-    assert_eq!(shown(node, "kafka.default_partitions"), json!(["3", "central", null]));
+    assert_eq!(shown(node, "history.bytes_max"), json!(["2MiB", "central", null]));
     assert_eq!(shown(node, "connections.max"), json!(["800", "environment", null]));
     assert_eq!((partition_count(node, "b"), node.stat("polylog_settings_pending")), (3, 0));
     let tune = AmqpClient::log_in(node.amqp(), "guest", "guest").1;
@@ -116,8 +145,8 @@ fn a_pending_value_acts_after_a_kill_unless_the_node_overrides_or_ignores_it() {
     let send = request(10, "topic=b queueId=0 sysFlag=0 flag=0 bornTimestamp=1").with_body("x".repeat(2000));
     let refusal = RocketMqClient::connect(node).call(&send);
     assert!(refusal.code != 0 && refusal.remark.contains("1024"), "{}", refusal.remark);
-    settings(node, "unset kafka.default_partitions");
-    assert_eq!(shown(node, "kafka.default_partitions"), json!(["3", "central", "1"]));
+    settings(node, "unset history.bytes_max");
+    assert_eq!(shown(node, "history.bytes_max"), json!(["2MiB", "central", "32MiB"]));
     settings(node, "rollback 1");
 
     broker.node.terminate();
@@ -136,6 +165,8 @@ fn a_bad_or_stale_change_leaves_no_trace_and_the_history_keeps_100_revisions() {
     for (arguments, part) in [
         ("set fairness=false log.level=loud", "invalid value: log.level must be"),
         ("set insecure_allow_anonymous=true", "is local to each node"),
+        ("set kafka.consumer_heartbeat_ms=50s", "(50s, central) must be shorter than kafka.consumer_session_ms (45s"),
+        ("set kafka.group_session_timeout_ms_min=1h", "must not exceed kafka.group_session_timeout_ms_max"),
         ("unset log.levle", "did you mean log.level?"),
         ("set fairness=false --revision 1", "you saw revision 1, but the newest is 0"),
         ("set fairness=false --login ann:ann", "needs the tag administrator"),
@@ -179,19 +210,28 @@ fn a_revision_reaches_three_nodes_within_two_seconds_and_a_new_node_starts_with_
     let dir = TestDir::new();
     let start = |name| Node::from(member(&bucket, &dir, name, 1));
     let [mut owner, second, third] = ["a", "b", "c"].map(start);
-    let (code, output) = cli(&second, "settings set connections.max=321 kafka.default_partitions=4");
+    let values = "connections.max=321 kafka.default_partitions=4 rocketmq.default_queues=5 history.bytes_max=2MiB";
+    let (code, output) = cli(&second, &format!("settings set {values}"));
     assert_eq!(code, 0, "{output}");
     let stored = Instant::now();
     for node in [&owner, &second, &third] {
         until(|| node.stat("polylog_connections_limit") == 321);
     }
     assert!(stored.elapsed() < Duration::from_secs(2), "{:?}", stored.elapsed());
-    assert_eq!(shown(&third, "kafka.default_partitions"), json!(["1", "default", "4"]));
+    assert_eq!(shown(&third, "history.bytes_max"), json!(["32MiB", "default", "2MiB"]));
+    assert_eq!((partition_count(&third, "a"), queue_count(&third, "b")), (4, 5));
 
     owner.kill();
     let newcomer = start("d");
-    assert_eq!(shown(&newcomer, "kafka.default_partitions"), json!(["4", "central", null]));
+    assert_eq!(shown(&newcomer, "history.bytes_max"), json!(["2MiB", "central", null]));
+    assert_eq!(queue_count(&newcomer, "c"), 5, "the coordinator has moved to another node");
     assert_eq!(newcomer.stat("polylog_connections_limit"), 321);
     assert_eq!(settings(&newcomer, "rollback 0"), 2);
     until(|| shown(&third, "connections.max") == json!(["auto", "default", null]));
+
+    settings(&third, "set rocketmq.stop_delay_ms=77ms");
+    let mut client = RocketMqClient::connect(&third);
+    client.send("topic=c", "", "x");
+    third.signal("-TERM");
+    assert_eq!(third.logged(&[("message", "clients have new routes")])["delay_ms"], 77);
 }
