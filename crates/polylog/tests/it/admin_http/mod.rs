@@ -13,6 +13,7 @@ mod history;
 mod http;
 mod https;
 mod inspect;
+mod live_settings;
 pub mod management;
 mod messages;
 mod sql_jobs;
