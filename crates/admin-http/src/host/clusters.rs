@@ -18,7 +18,7 @@ const ANSWER_BYTES_MAX: usize = 64;
 
 pub async fn watch(host: Arc<dyn Host>, node: Arc<Node>, mut rounds: Interval) {
     loop {
-        rounds.tick().await;
+        super::alerts::next_round(&mut rounds, &node).await;
         // `Admin::cluster_links` reports an invalid setting.
         let mut links = read_clusters(&node.settings.current().loaded.settings.console_clusters).unwrap_or_default();
         // One list may serve all clusters.

@@ -16,6 +16,7 @@ mod http;
 mod https;
 mod inspect;
 mod lists;
+mod live_settings;
 pub mod management;
 mod messages;
 mod object_metrics;

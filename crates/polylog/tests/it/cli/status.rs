@@ -11,9 +11,13 @@ use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
+/// The verdict must not depend on how full the disk of the testing machine is.
+pub const IGNORE_DISK: &str = "alert rule set disk-high --above 100";
+
 #[test]
 fn a_well_broker_says_so_on_one_screen() {
     let cli = Cli::new();
+    cli.run(IGNORE_DISK).ok();
     cli.run("queue create q").ok();
     cli.run_with("produce --queue q", "a\nb\n").ok();
     let screen = cli.run("status").ok();
@@ -28,6 +32,7 @@ fn a_well_broker_says_so_on_one_screen() {
 #[test]
 fn a_user_with_few_rights_gets_the_verdict_and_fewer_details() {
     let cli = Cli::new();
+    cli.run(IGNORE_DISK).ok();
     cli.run_with("user create ann --tag management", "secret\n").ok();
     let report = cli.run("status --json --login ann:secret").json();
     assert!(report["well"] == true && report["totals"].is_object() && report["node"].is_null(), "{report}");

@@ -101,6 +101,7 @@ fn administration_works_over_https_behind_a_proxy_and_verifies_the_proxy() {
     let trusted = format!("{api} --ca-file {}", path("ca.pem"));
     cli.run(&format!("queue create a/b {trusted}")).ok();
     assert!(cli.run(&format!("queue list {trusted}")).ok().contains("a/b"));
+    cli.run(super::status::IGNORE_DISK).ok();
     assert!(cli.run(&format!("status {trusted}")).ok().contains("/polylog is well"));
     cli.run(&format!("queue list {trusted} --login guest:wrong")).fails(1, "Login failed");
     let mismatched = format!("--cert-file {} --key-file {}", path("client.pem"), path("server.key"));
