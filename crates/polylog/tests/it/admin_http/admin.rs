@@ -362,6 +362,7 @@ fn concurrent_changes_of_one_record_all_hold() {
         assert_eq!(broker.ok(&format!("GET /v1/key-permissions?user={user}"))["total"], 1);
         let expected = json!({
             "name": user, "tags": ["monitoring"], "namespace": null, "keys": [], "limits": { "connections_max": 3 },
+            "roles": [],
         });
         assert_eq!(broker.ok(&format!("GET /v1/users/{user}")), expected);
     }

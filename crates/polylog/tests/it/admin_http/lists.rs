@@ -117,7 +117,11 @@ fn every_list_behind_the_menu_filters_sorts_and_exports_by_each_shown_column() {
             let shown = get(&format!("{page}&sort={column}&f.{column}=!%3D")).body;
             assert!(shown.contains(r#" name="f."#) && !shown.contains(r#"role="alert""#), "{page}, {column}: {shown}");
         }
-        if get(&page).body.contains(r#"name="export""#) {
+        // The message viewer has a search and an export of its own, which `viewer.rs` tests.
+        if get(&page).body.contains(r#"name="export""#)
+            && !page.ends_with("tab=records")
+            && !page.ends_with("tab=messages")
+        {
             assert!(get(&format!("{page}&sort=colour")).body.contains("unknown column &quot;colour&quot;"), "{page}");
             assert!(get(&format!("{page}&export=csv")).header("content-disposition").contains(".csv"), "{page}");
         }

@@ -35,7 +35,9 @@ fn produce_at(client: &mut Client, partition: i32, times_ms: &[i64]) {
 fn form_of(page: &str) -> String {
     let between = |text: &str, start: &str, end: char| Some(text.split_once(start)?.1.split_once(end)?.0.to_owned());
     let fields = page.split(r#"id="field-"#).skip(1).map(|field| {
-        let value = between(field, ">\n", '<').or(between(field, "selected>", '<')).or(between(field, "value=\"", '"'));
+        // The empty choice has a dash as its label.
+        let selected = between(field, "selected>", '<').map(|label| label.replace('–', ""));
+        let value = between(field, ">\n", '<').or(selected).or(between(field, "value=\"", '"'));
         format!("{}={}&", field.split('"').next().unwrap(), encoded(&value.unwrap().replace("&quot;", "\"")))
     });
     fields.collect()

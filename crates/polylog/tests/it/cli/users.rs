@@ -22,7 +22,10 @@ fn users_are_created_authorized_and_disconnected() {
     cli.run_with("user password ann", "second\n").ok();
     cli.run("user tag ann management").ok();
     assert!(log_in("ann", "second") && !log_in("ann", "first"));
-    assert_eq!(cli.run("user list").ok(), "NAME   TAGS           KEYS\nann    management\nguest  administrator\n");
+    assert_eq!(
+        cli.run("user list").ok(),
+        "NAME   TAGS           KEYS  ROLES\nann    management\nguest  administrator\n"
+    );
 
     cli.run("vhost create shop").ok();
     cli.run("permission set ann --vhost shop --configure ^ann- --write .* --read ^ann-").ok();
