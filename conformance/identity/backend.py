@@ -60,7 +60,8 @@ def every_door():
 
 def devices():
     own = acl("deny publish d/${clientid}/secret", "allow all d/${clientid}/#", "allow subscribe late/#", "allow subscribe later/#", "deny all #")
-    service = Service(own=own, bare={"result": "allow"})
+    service = Service(own=own, bare={"result": "allow", "acl": None, "is_superuser": 0})
+    own["acl"].insert(0, {"permission": "allow", "action": "publish", "topics": ["a", "b"]})
     with doors.start(service.settings) as broker:
         address = broker.served_at("mqtt")
 
@@ -80,6 +81,8 @@ def devices():
         doors.cli(broker, "rule", "add", "*", "--allow", "write", "--mqtt", "u/{username}")
         with Device(broker.nodes[0].served_at("mqtt"), "fan", "bare") as device:
             equal([device.publishes(it) for it in ("u/fan", "u/lamp")], [True, False], "the rules for everyone")
+        with Device(broker.nodes[0].served_at("mqtt"), "fan", "own") as device:
+            equal([device.publishes(it) for it in ("u/fan", "b")], [False, True], "those rules behind a closing denial")
 
 
 def fails_closed():
@@ -94,7 +97,7 @@ def fails_closed():
         removed, unreachable, narrowed = (Device(broker.served_at("mqtt"), it, it) for it in ("removed", "unreachable", "narrowed"))
         with removed, unreachable, narrowed:
             expect(all(device.publishes("a") for device in (removed, unreachable, narrowed)), "the first publishes")
-            service.answers.update(removed="deny", unreachable=503, narrowed=acl("allow publish b"))
+            service.answers.update(removed={"result": "deny", "acl": 0}, unreachable=503, narrowed=acl("allow publish b"))
             equal([it.ends.get(timeout=WAIT_S).value for it in (removed, unreachable)], [0x87, 0x87], "the reasons of the ends")
             equal([narrowed.publishes(topic) for topic in "ab"], [False, True], "the renewed rights")
 

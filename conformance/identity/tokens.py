@@ -8,6 +8,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import urllib.request
 
 import pika
 import psycopg
@@ -49,6 +50,7 @@ def every_door():
     with doors.start(issuer.settings) as broker:
         token = issuer.token(DEVELOPER)
         doors.check(broker, "any", token, True, "a developer")
+        expect(doors.amqp(broker, "any", issuer.token(DEVELOPER, filler="x" * 23_000)), "a token of 31 KB")
         doors.check(broker, "any", issuer.token("role:viewer"), False, "a narrower token of the same user")
         doors.check(broker, "any", issuer.token(DEVELOPER, aud="other"), False, "a token for another application")
         doors.check(broker, "guest", issuer.token(sub="guest"), False, "the namesake of a local administrator")
@@ -69,6 +71,8 @@ def scopes():
                 equal([publishes(connection, *it) for it in tried], [True, True, False, False], "the publishes")
         with connect_amqp(broker, "", issuer.token("read:*/*", "write:*/amq.topic/u.{sub}.*", sub="*")) as connection:
             expect(not publishes(connection, "amq.topic", "u.ann.1"), "a star in a claim is a wildcard")
+        with connect_amqp(broker, "", issuer.token("write:*/amq.default")) as connection:
+            expect(publishes(connection, "", "k"), "a scope for the default exchange")
         said = cli(broker, "rule", "check", "-", "write", "--topic", "t", given=token)
         equal(said, "allowed by the scope write:%2F/t*\noidc:ann brings write:%2F/t* write:*/amq.topic/u.ann.*\n", "the check")
         expect("has expired" in cli(broker, "rule", "check", "-", "read", "--topic", "t", given=issuer.token(lifetime_s=-1)), "the reason")
@@ -76,6 +80,12 @@ def scopes():
         member = issuer.token(groups=["CN=a b,O=c", "rabbitmq.role:administrator"])
         equal(api(broker, member, "GET", "whoami")[1]["roles"], ["viewer@shop"], "the roles")
         equal([api(broker, member, "GET", f"topics?namespace={it}")[0] for it in ("shop", "%2F")], [200, 403], "the vhosts")
+        broker.operate("POST", "subjects/s/versions?namespace=shop", {"schema": '"int"'})
+        for name in ("shop", "shop:any"):
+            login = base64.b64encode(f"{name}:{issuer.token('role:viewer')}".encode()).decode()
+            request = urllib.request.Request(f"http://{broker.http_address}/registry/subjects", headers={"authorization": f"Basic {login}"})
+            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+                equal(json.load(answer), ["s"], f"the subjects for the login name {name}")
         broker.operate("PUT", "users/oidc:ann", {"tags": ["disabled"]})
         until(lambda: api(broker, member, "GET", "whoami")[0] == 403, WAIT_S, "the refusal of a disabled user")
 

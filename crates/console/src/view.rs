@@ -170,7 +170,7 @@ impl<'a> View<'a> {
         self.visit.form = Some(values);
     }
 
-    /// What the viewer may see and do in the page's namespace.
+    /// The viewer's permissions in the page's namespace.
     pub fn capabilities(&self) -> &Capabilities {
         self.capabilities.get_or_init(|| self.backend.capabilities(&self.namespace))
     }

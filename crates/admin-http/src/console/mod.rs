@@ -30,7 +30,7 @@ use cookie::{Login, Proof};
 use kernel::auth::entries::UserDefinition;
 use kernel::telemetry::refusal::Requester;
 use node::Node;
-use node::access::authentication::{Attempt, Validity, Verified};
+use node::access::attempt::{Attempt, Validity, Verified};
 use node::access::failures::LoginFailure;
 use node::access::sessions;
 use ops::admin::host::Host;

@@ -105,13 +105,23 @@ async fn run(pages: &Pages, mut head: Parts, body: axum::body::Body) -> Result<p
     pages.turn_in(Pool::Registry, &head).await?.run(call.answer(head.method.as_str(), names)).await
 }
 
-/// Turns the Basic login `NAMESPACE:USER:PASSWORD` into `USER:PASSWORD`, if that namespace and that user exist.
+/// Turns the Basic login `NAMESPACE:USER:PASSWORD` into `USER:PASSWORD`, if that namespace and that user can exist.
 fn take_namespace(pages: &Pages, head: &mut Parts) -> Option<String> {
     let (scheme, encoded) = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let login = base64::read(encoded.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let (namespace, rest) = str::from_utf8(&login).ok()?.split_once(':')?;
-    let catalog = pages.node.get()?.catalog.load();
-    catalog.access.namespace(namespace).and(catalog.access.user(rest.split_once(':')?.0))?;
+    let node = pages.node.get()?;
+    let access = &node.catalog.load().access;
+    access.namespace(namespace)?;
+    let may_be_external =
+        (node.logins.provider.is_some() || node.logins.backend.is_some()) && access.user(namespace).is_none();
+    let Some((user, _)) = rest.split_once(':') else {
+        // A JSON Web Token names its user itself.
+        return (may_be_external && rest.starts_with("eyJ")).then(|| namespace.to_owned());
+    };
+    if access.user(user).is_none() && !may_be_external {
+        return None;
+    }
     head.headers.insert(header::AUTHORIZATION, format!("Basic {}", base64::write(rest.as_bytes())).parse().ok()?);
     Some(namespace.to_owned())
 }

@@ -185,7 +185,7 @@ pub const OVERVIEW: &[Row] = &[
     Row::new(Task::Operation, &["status", "doctor", "alert", "demo"], "See health, advice and alerts; run a shop"),
     Row::new(Task::Operation, &["connection", "trace", "audit"], "See clients, their messages and their changes"),
     Row::new(Task::Operation, &["node", "shard", "log-store"], "Drain and replace nodes, move and add shards"),
-    Row::new(Task::Operation, &["link", "encryption"], "Mirror, copy and import data; rotate keys"),
+    Row::new(Task::Operation, &["link", "encryption", "settings"], "Mirror and import; rotate keys; change settings"),
     Row::new(Task::Access, &["user", "namespace", "definitions"], "Manage users and namespaces; export, import"),
     Row::new(Task::Access, &["permission", "rule", "quota"], "Grant, deny and limit"),
 ];

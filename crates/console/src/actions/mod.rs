@@ -88,7 +88,7 @@ pub fn primary(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
 
 fn link(view: &View, id: &str, fields: &[(&str, &str)], is_primary: bool) -> Markup {
     let action = find(id).expect("pages name only existing actions");
-    html! { @if action.only_previews || view.permits(action.operation, fields) {
+    html! { @if view.permits(action.operation, fields) {
         a.button.primary[is_primary].risky[action.risk == Risk::DestroysData] data-dialog
             href=(view.link(&format!("do/{id}"), fields)) { (view.t(action.title)) }
     } }

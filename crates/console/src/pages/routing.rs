@@ -84,7 +84,9 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     };
     let buttons = html! {
         @if !name.is_empty() && !name.starts_with("amq.") { (button(view, "delete-exchange", &this)) }
-        @if !name.is_empty() { (super::messages::tail_button(view, "exchange", name)) }
+        @if !name.is_empty() && view.permits("tail", &[("exchange", name)]) {
+            (super::messages::tail_button(view, "exchange", name))
+        }
         @if !exchange.internal { (button(view, "publish-exchange", &this)) }
         @if !name.is_empty() { (primary(view, "bind", &this)) }
     };

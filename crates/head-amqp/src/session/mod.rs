@@ -63,8 +63,8 @@ use transaction::Settled;
 
 /// The smallest frame size that a client may ask for, from the specification.
 const FRAME_BYTES_MIN: u32 = 4096;
-/// Frame limit before tuning. A start-ok that carries a token can exceed the minimum frame size.
-const EARLY_FRAME_BYTES_MAX: u32 = 8192;
+/// Frame limit before tuning. A start-ok may carry a token of 32 KiB.
+const EARLY_FRAME_BYTES_MAX: u32 = 36 * 1024;
 /// Delay before a silently rejected client is disconnected, as in RabbitMQ.
 const SILENT_MS: u64 = 3000;
 /// Time to wait for close-ok or for the socket to close. Capped at the heartbeat interval, as in RabbitMQ.

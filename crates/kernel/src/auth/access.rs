@@ -62,7 +62,7 @@ pub struct Access {
     pub(crate) trail: Trail<AuthEntryKey>,
 }
 
-/// What a client needs to enter a namespace.
+/// The rights that a client needs to enter a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Some right in the namespace.
@@ -208,7 +208,10 @@ impl Access {
             Entitlement::Role(binding) => Some(binding.namespace),
             Entitlement::Scope { namespace, .. } => Some(Some(namespace).filter(|pattern| !pattern.contains('*'))),
             Entitlement::Rule { namespace, .. } => Some(Some(namespace)),
-            Entitlement::Tag(_) | Entitlement::Alias(_) => None,
+            Entitlement::Tag(_)
+            | Entitlement::Alias(_)
+            | Entitlement::OnlyOwnRules(_)
+            | Entitlement::DefaultTopic(_) => None,
         });
         let mut reached = entitled.chain(self.namespace_roles(user).map(|binding| binding.namespace));
         let first = reached.next()??;
@@ -268,7 +271,14 @@ impl Access {
 
     /// The rights of an object's owner, who may have a certificate in place of an account. `None` for a disabled user.
     pub(crate) fn absent_owner(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
-        self.admit(namespace, name, Client { is_visitor: true, needs_no_account: true, ..Client::default() })
+        // An external owner whose logins have all expired keeps what this broker's own rules allow its name.
+        let has_expired = is_external(name) && self.documents.get(entitlements::LEASES, name).is_none();
+        let entitlements = has_expired.then(Entitlements::default);
+        self.admit(
+            namespace,
+            name,
+            Client { is_visitor: true, needs_no_account: true, entitlements, ..Client::default() },
+        )
     }
 
     /// The same client with the rights that its user has now. `None` if the client must leave the namespace.
@@ -391,6 +401,18 @@ impl Access {
                 Entitlement::Rule { namespace, rule } if namespace == here => {
                     own_rules = own_rules.with(Arc::new(rule))
                 }
+                Entitlement::OnlyOwnRules(action) => {
+                    let widens = |rule: &Rule| {
+                        rule.verdict == AuthDecision::Allow
+                            && rule.kind == Kind::Topic
+                            && rule.action.is_none_or(|own| own == action)
+                    };
+                    for set in user.rules.iter_mut().filter(|set| set.iter().any(|rule| widens(rule))) {
+                        let kept = set.iter().filter(|rule| !widens(rule));
+                        *set = Arc::new(kept.fold(RuleSet::default(), |all, rule| all.with(rule.clone())));
+                    }
+                }
+                Entitlement::DefaultTopic(name) => Arc::make_mut(&mut user.expressions).nameless_topic = name.into(),
                 Entitlement::Alias(name) => user.rules.extend(self.rule_set(id, &name).cloned()),
                 Entitlement::Scope { .. } | Entitlement::Rule { .. } | Entitlement::Tag(_) | Entitlement::Role(_) => {}
             }

@@ -12,9 +12,12 @@
 //! role:viewer   role:developer@VHOST      `roles.rs`
 //! configure|write|read:VHOST/NAME[/KEY]   RabbitMQ's scopes, in which `*` stands for any text
 //! allow|deny-write|read:VHOST/TOPIC/KEYS  a rule on the keys of one topic
+//! only-own-rules:write|read               no stored rule allows this action on a topic
+//! default-topic:NAME                      the name under which scopes match the default topic
 //! alias:NAME                              the rules for this name apply too
 //! ```
-//! Spaces separate entitlements, and each part is percent-encoded. Source: RabbitMQ, "OAuth 2.0 Authentication Backend".
+//! Spaces separate entitlements, and each part is percent-encoded.
+//! Source: RabbitMQ, "OAuth 2.0 Authentication Backend".
 
 use super::roles::RoleBinding;
 use super::rule::{Action, AuthDecision, EVERYONE, Kind, Names, Rule};
@@ -51,6 +54,8 @@ pub enum Entitlement {
         namespace: String,
         rule: Rule,
     },
+    OnlyOwnRules(Action),
+    DefaultTopic(String),
     Alias(String),
 }
 
@@ -120,6 +125,9 @@ impl Entitlement {
             "allow-read" => rule(AuthDecision::Allow, Action::Read),
             "deny-write" => rule(AuthDecision::Deny, Action::Write),
             "deny-read" => rule(AuthDecision::Deny, Action::Read),
+            "only-own-rules" if value == "write" => Some(Entitlement::OnlyOwnRules(Action::Write)),
+            "only-own-rules" if value == "read" => Some(Entitlement::OnlyOwnRules(Action::Read)),
+            "default-topic" => decoded(value).map(Entitlement::DefaultTopic),
             "alias" => decoded(value).map(Entitlement::Alias),
             _ => None,
         }

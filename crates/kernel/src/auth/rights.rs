@@ -313,7 +313,7 @@ pub(super) struct Expressions {
     write: Pattern,
     read: Pattern,
     /// The name under which the expressions match the default topic.
-    nameless_topic: Arc<str>,
+    pub nameless_topic: Arc<str>,
     keys: Vec<KeyExpressions>,
     pub role: Option<Role>,
     pub scopes: Vec<Scope>,
@@ -365,8 +365,6 @@ impl Expressions {
     }
 
     pub fn add_scope(&mut self, scope: Scope) {
-        // Scopes are RabbitMQ's, and so is their name for the default topic.
-        self.nameless_topic = "amq.default".into();
         self.scopes.push(scope);
     }
 

@@ -7,66 +7,22 @@
 //! - Only the provider and the back end yield an external name, and they yield no other name.
 //! - A local user's login waits for neither of them.
 
+use super::attempt::{Attempt, Validity, Verified};
 use super::failures::LoginFailure;
 use super::logins::Logins;
 use super::{leases, password_check, sessions};
 use crate::node::Node;
-use contract::login::{Revocation, Secret, is_jwt};
+use contract::login::{Revocation, is_jwt};
+use kernel::auth::Access;
 use kernel::auth::entitlements::is_external;
-use kernel::auth::{Access, Entitlements};
-use kernel::telemetry::refusal::Requester;
 use model::format::Format;
 use secrets::{keys, random};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A login with more entitlements is refused, because they travel with each command between nodes.
-const ENTITLEMENTS_BYTES_MAX: usize = 8 * 1024;
-/// The kernel's bound of a user's name.
-pub(super) const NAME_BYTES_MAX: usize = 255;
 /// A sleeping task looks at the wall clock this often, because that clock can jump.
 const SLEEP_MS_MAX: u64 = 60_000;
 const RETRY_MS_MIN: u64 = 250;
-
-/// A client's secret, with everything that the HTTP back end and the log learn about the client.
-#[derive(Clone, Debug)]
-pub struct Attempt {
-    /// Empty for a bearer token.
-    pub user: Arc<str>,
-    pub secret: Secret,
-    pub address: IpAddr,
-    pub protocol: &'static str,
-    /// The namespace that the login name or the listener picks.
-    pub namespace: Option<Arc<str>>,
-    pub client_id: Arc<str>,
-    /// The client can create objects that act for their owner, so an external user needs a lease.
-    pub needs_lease: bool,
-}
-
-/// The user whom a secret has proven.
-#[derive(Clone, Debug)]
-pub struct Verified {
-    pub user: Arc<str>,
-    pub entitlements: Option<Entitlements>,
-    pub validity: Validity,
-}
-
-/// How long a secret holds. Times are Unix milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Validity {
-    Password,
-    AccessKey,
-    /// The client must bring a new token.
-    Token {
-        expires_at_ms: u64,
-    },
-    /// The node verifies the same secret again.
-    Renewable {
-        renew_at_ms: u64,
-        expires_at_ms: u64,
-    },
-}
 
 enum Source<'a> {
     Password,
@@ -77,30 +33,6 @@ enum Source<'a> {
 }
 
 impl Attempt {
-    pub fn new(user: &str, secret: &str, address: IpAddr, protocol: &'static str) -> Attempt {
-        let secret = Secret(secret.to_owned().into());
-        Attempt {
-            user: user.into(),
-            secret,
-            address,
-            protocol,
-            namespace: None,
-            client_id: "".into(),
-            needs_lease: true,
-        }
-    }
-
-    /// The secret as text. No token has other bytes.
-    pub(super) fn text(&self) -> &str {
-        str::from_utf8(&self.secret.0).unwrap_or_default()
-    }
-
-    pub fn report(&self, failure: &LoginFailure) {
-        // Some clients put their token into the field of the name.
-        let user = Some(&*self.user).filter(|user| !user.is_empty() && !contract::login::is_token(user.as_bytes()));
-        failure.report(Requester { user, vhost: None, address: Some(self.address), protocol: Some(self.protocol) });
-    }
-
     fn source<'a>(&self, logins: &'a Logins, access: &Access) -> Source<'a> {
         let secret = self.text();
         let is_local = access.user(&self.user).is_some() && !is_external(&self.user);
@@ -115,35 +47,6 @@ impl Attempt {
             _ if let Some(owner) = keys::token_user(secret) => Source::UserToken { owner },
             _ => backend.map_or(Source::Password, Source::Backend),
         }
-    }
-}
-
-impl Validity {
-    pub fn expires_at_ms(self) -> Option<u64> {
-        match self {
-            Validity::Password | Validity::AccessKey => None,
-            Validity::Token { expires_at_ms } | Validity::Renewable { expires_at_ms, .. } => Some(expires_at_ms),
-        }
-    }
-}
-
-impl Verified {
-    fn local(user: Arc<str>, validity: Validity) -> Verified {
-        Verified { user, entitlements: None, validity }
-    }
-
-    /// # Errors
-    /// The name or the entitlements are unusable.
-    pub(super) fn external(prefix: &str, name: &str, words: &[String], validity: Validity) -> Result<Verified, String> {
-        let user = format!("{prefix}{name}");
-        if name.is_empty() || user.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-            return Err("the user's name is empty or too long, or contains a control character".to_owned());
-        }
-        let entitlements = Entitlements::of(words.iter().map(String::as_str));
-        if entitlements.as_str().len() > ENTITLEMENTS_BYTES_MAX {
-            return Err(format!("the roles and scopes of {user} exceed {ENTITLEMENTS_BYTES_MAX} bytes"));
-        }
-        Ok(Verified { user: user.into(), entitlements: Some(entitlements), validity })
     }
 }
 
@@ -200,7 +103,10 @@ pub async fn verify_quietly(node: &Arc<Node>, attempt: &Attempt) -> Result<Verif
         Source::Password | Source::UserToken { .. } => return Err(LoginFailure::Wrong),
         Source::SessionToken => sessions::verify_token(node, attempt.text()).ok_or(LoginFailure::SessionEnded)?,
         Source::Provider(provider) => provider.verify(attempt.text(), node.clock.now().wall_ms).await?,
-        Source::Backend(backend) => backend.verify(node, attempt).await?,
+        Source::Backend(backend) => {
+            let dialects = node.administration.get().map_or(&[][..], |host| host.key_dialects());
+            backend.verify(attempt, &node.clock, dialects).await?
+        }
     };
     if !carries_entitlements(node) {
         return Err(LoginFailure::OldFormat);

@@ -7,12 +7,12 @@
 //! Invariant: everything but a whole and understood permission refuses the login.
 //! Source: the manuals of EMQX 5.8 ("Use HTTP Service") and of RabbitMQ's `auth_backend_http` (`user_path`).
 
-use super::authentication::{Attempt, Validity, Verified};
+use super::attempt::{Attempt, Validity, Verified};
 use super::cache::LoginCache;
 use super::failures::LoginFailure;
 use super::login_queue::LoginQueue;
 use crate::egress::{self, Guard};
-use crate::node::Node;
+use crate::process::clock::Clock;
 use crate::settings::Settings;
 use contract::memory;
 use contract::service::{HttpRequest, HttpResponse};
@@ -56,12 +56,15 @@ struct Answer {
 }
 
 /// A condition such as `qos` or `retain` is refused, because a rule without its condition would allow more.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AclEntry {
     permission: String,
     action: String,
+    #[serde(default)]
     topic: String,
+    #[serde(default)]
+    topics: Vec<String>,
 }
 
 impl Backend {
@@ -97,9 +100,15 @@ impl Backend {
         self.cache.get(&self.cache.digest(&self.body(attempt)?), now_ms)
     }
 
-    pub(super) async fn verify(&self, node: &Node, attempt: &Attempt) -> Result<Verified, LoginFailure> {
+    pub(super) async fn verify(
+        &self,
+        attempt: &Attempt,
+        clock: &Clock,
+        dialects: &[Box<dyn KeyDialect>],
+    ) -> Result<Verified, LoginFailure> {
         let timed_out = || LoginFailure::BackendDown(format!("no answer within {} ms", self.timeout_ms));
-        let asked = tokio::time::timeout(Duration::from_millis(self.timeout_ms), self.ask(node, attempt)).await;
+        let asked =
+            tokio::time::timeout(Duration::from_millis(self.timeout_ms), self.ask(attempt, clock, dialects)).await;
         let outcome = asked.unwrap_or_else(|_| Err(timed_out()));
         if let Err(LoginFailure::BackendDown(why)) = &outcome {
             *self.last_failure.lock() = Some(why.clone());
@@ -107,11 +116,16 @@ impl Backend {
         outcome
     }
 
-    async fn ask(&self, node: &Node, attempt: &Attempt) -> Result<Verified, LoginFailure> {
+    async fn ask(
+        &self,
+        attempt: &Attempt,
+        clock: &Clock,
+        dialects: &[Box<dyn KeyDialect>],
+    ) -> Result<Verified, LoginFailure> {
         let body = self.body(attempt).ok_or(LoginFailure::Wrong)?;
         let digest = self.cache.digest(&body);
         let _member = self.queue.behind_equals(digest).await?;
-        if let Some(login) = self.cache.get(&digest, node.clock.now().wall_ms) {
+        if let Some(login) = self.cache.get(&digest, clock.now().wall_ms) {
             return Ok(login);
         }
         let _turn = self.queue.turn(memory::network(attempt.address)).await?;
@@ -126,14 +140,13 @@ impl Backend {
         let response = self.client.clone().post(request).await.map_err(|error| error.to_string());
         let answer = response.and_then(|response| Answer::read(&response)).map_err(LoginFailure::BackendDown)?;
         *self.last_failure.lock() = None;
-        let now_ms = node.clock.now().wall_ms;
+        let now_ms = clock.now().wall_ms;
         // An open connection outlasts an outage of one cache period.
         let limit_ms = answer.expire_at.map_or(u64::MAX, |seconds| seconds.saturating_mul(1000));
         let [renew_at_ms, expires_at_ms] = [1, 2].map(|periods| limit_ms.min(now_ms + periods * self.cache_ms));
         if answer.result != "allow" || expires_at_ms <= now_ms {
             return Err(LoginFailure::BackendDenied);
         }
-        let dialects = node.administration.get().map_or(&[][..], |host| host.key_dialects());
         let words = answer.entitlements(attempt.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE), dialects);
         let validity = Validity::Renewable { renew_at_ms, expires_at_ms };
         let login = words.and_then(|words| Verified::external(BACKEND_PREFIX, &attempt.user, &words, validity));
@@ -150,7 +163,9 @@ impl Backend {
             (if self.sends_form { "ip" } else { "peerhost" }, &address),
             ("protocol", attempt.protocol),
         ];
-        let fields = fields.into_iter().chain(attempt.namespace.as_deref().map(|name| ("vhost", name)));
+        // RabbitMQ names the vhost of every MQTT login, also the default one.
+        let implied = (self.sends_form && attempt.protocol == "mqtt").then_some(DEFAULT_NAMESPACE);
+        let fields = fields.into_iter().chain(attempt.namespace.as_deref().or(implied).map(|name| ("vhost", name)));
         Some(match self.sends_form {
             true => Vec::from_iter(fields.map(|(name, value)| format!("{name}={}", encoded(value)))).join("&"),
             false => Value::from_iter(fields).to_string(),
@@ -181,15 +196,25 @@ impl Answer {
                     words.filter_map(|word| if word.contains(':') { Some(word.to_owned()) } else { tag(word) });
                 Answer { scopes: scopes.collect(), ..only("allow") }
             }
-            _ => serde_json::from_slice(&response.body).map_err(|error| {
-                let place = format!("line {}, column {}", error.line(), error.column());
-                format!("the answer has bad JSON, a wrong type, or a condition in an acl entry, at {place}")
-            })?,
+            _ => Answer::read_json(&response.body)
+                .map_err(|_| "the answer has bad JSON, a wrong type, or a condition in an acl entry")?,
         };
         match &*answer.result {
             "allow" | "deny" | "ignore" => Ok(answer),
             _ => Err("the answer's result is not allow, deny or ignore".to_owned()),
         }
+    }
+
+    fn read_json(body: &[u8]) -> serde_json::Result<Answer> {
+        let mut fields: serde_json::Map<String, Value> = serde_json::from_slice(body)?;
+        // A refusal counts whatever else it holds. Go writes an unset list as null, and MySQL a boolean as a number.
+        let allows = fields.get("result").is_some_and(|result| result == "allow");
+        fields.retain(|name, value| !value.is_null() && (allows || name == "result"));
+        if let Some(flag) = fields.get_mut("is_superuser").filter(|flag| flag.is_u64()) {
+            *flag = Value::Bool(*flag == 1);
+        }
+        let answer: Answer = serde_json::from_value(fields.into())?;
+        Ok(Answer { acl: answer.acl.into_iter().flat_map(AclEntry::for_each_topic).collect(), ..answer })
     }
 
     fn entitlements(&self, default_namespace: &str, dialects: &[Box<dyn KeyDialect>]) -> Result<Vec<String>, String> {
@@ -203,16 +228,17 @@ impl Answer {
             words.extend(["configure", "write", "read"].map(|permission| format!("{permission}:{namespace}/*")));
             return Ok(words);
         }
-        for (mqtt_action, action) in [("publish", "write"), ("subscribe", "read")] {
+        for (acl_action, action) in [("publish", "write"), ("subscribe", "read")] {
             let mut has_allowed = false;
             for entry in &self.acl {
                 let word = entry.entitlement(action, &namespace, dialects)?;
-                if entry.action != mqtt_action && entry.action != "all" {
+                if entry.action != acl_action && entry.action != "all" {
                     continue;
                 }
                 // In EMQX the first matching entry wins, and here a denial wins. A closing denial of everything would
-                // undo the entries before it, and is not needed: nothing is allowed by default.
+                // undo the entries before it, so it only keeps the broker's stored rules from allowing more.
                 if entry.permission == "deny" && entry.topic == "#" && has_allowed {
+                    words.push(format!("only-own-rules:{action}"));
                     break;
                 }
                 has_allowed |= entry.permission == "allow";
@@ -224,6 +250,14 @@ impl Answer {
 }
 
 impl AclEntry {
+    fn for_each_topic(mut self) -> Vec<AclEntry> {
+        let mut topics = std::mem::take(&mut self.topics);
+        if topics.is_empty() || !self.topic.is_empty() {
+            topics.push(std::mem::take(&mut self.topic));
+        }
+        topics.into_iter().map(|topic| AclEntry { topic, ..self.clone() }).collect()
+    }
+
     fn entitlement(&self, action: &str, namespace: &str, dialects: &[Box<dyn KeyDialect>]) -> Result<String, String> {
         let filter = match self.topic.strip_prefix("eq ") {
             Some(literal) => Some(literal.to_owned()).filter(|literal| !literal.contains(['+', '#', '{'])),

@@ -3,7 +3,7 @@
 //!
 //! Must not know: who has accepted a login.
 
-use super::authentication::{Validity, Verified};
+use super::attempt::{Validity, Verified};
 use parking_lot::Mutex;
 use ring::hmac;
 use std::collections::HashMap;

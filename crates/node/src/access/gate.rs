@@ -10,7 +10,8 @@
 //! - A connection counts once for each identity that the connection has used, even for a single request.
 //! - Every wrong proof gets its refusal after the same delay.
 
-use super::authentication::{self, Attempt, Validity, Verified};
+use super::attempt::{Attempt, Validity, Verified};
+use super::authentication;
 use super::connection_limits::{CONNECTIONS_SETTING, ConnectionPermit, LimitReached, PER_ADDRESS_SETTING, Parties};
 use super::failures::LoginFailure;
 use super::sasl::{self, ClientFirst, Scram, Verifier};

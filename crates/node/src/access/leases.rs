@@ -7,20 +7,19 @@
 //! Owns: the documents of the kind [`LEASES`]. Must not know: what an entitlement means.
 //! Invariant: no login fails for its lease, because a connection carries its entitlements itself.
 
-use super::authentication::Verified;
+use super::attempt::Verified;
 use super::changes::store_documents;
+use super::logins::UserLeases;
 use crate::node::Node;
 use kernel::auth::entitlements::LEASES;
 use kernel::auth::{Access, documents};
 use kernel::telemetry::refusal::Requester;
 use model::ShardId;
 use ops::admin::cluster::ShardWord;
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
 
 /// A further set of entitlements of one user replaces the lease that ends first.
 const LEASES_PER_USER_MAX: usize = 4;
@@ -31,19 +30,6 @@ const USERS_PER_WRITE_MAX: usize = 128;
 const EXTEND_BEFORE_MS: u64 = 30_000;
 const LOGIN_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(super) const TICK: Duration = Duration::from_secs(1);
-
-/// The expiry of each of a user's leases in Unix milliseconds, by the text of its entitlements.
-type UserLeases = BTreeMap<String, u64>;
-
-/// The leases that wait for a write.
-#[derive(Default)]
-pub struct Leases {
-    pending: Mutex<BTreeMap<Arc<str>, UserLeases>>,
-    is_urgent: Notify,
-    written: watch::Sender<()>,
-    /// The last write has failed, as on a full disk. Logins then wait for no write.
-    is_failing: AtomicBool,
-}
 
 /// Asks for a lease until the login's expiry. True if the login should wait, because it has no lease yet.
 pub(super) fn request(node: &Node, access: &Access, login: &Verified) -> bool {

@@ -8,7 +8,6 @@
 //! Clients that reconnect therefore skip the slow hash of `password_check.rs`. The cache has one entry for each user.
 
 use crate::access::backend::Backend;
-use crate::access::leases::Leases;
 use crate::access::login_queue::LoginQueue;
 use crate::access::oidc::Provider;
 use crate::access::replays::SeenSignatures;
@@ -21,10 +20,12 @@ use parking_lot::Mutex;
 use secrets::keys::{Keyring, MASTER_KEY_FILE};
 use secrets::{passwords, random};
 use sha2::Sha256;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// The node's means and rules of authentication.
@@ -34,7 +35,7 @@ pub struct Logins {
     pub backend: Option<Backend>,
     /// The treatment of the client certificates of HTTPS. Without mapping rules, such a certificate is no login.
     pub https: ListenerLogin,
-    pub(super) leases: Leases,
+    pub(super) leases: PendingLeases,
     pub operator_token: String,
     /// The bearer token of the node's own SQL worker.
     pub worker_token: String,
@@ -49,6 +50,19 @@ pub struct Logins {
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
     pub(super) queue: LoginQueue,
     pub(super) signatures: Mutex<SeenSignatures>,
+}
+
+/// The expiry of each of a user's leases in Unix milliseconds, by the text of its entitlements.
+pub(super) type UserLeases = BTreeMap<String, u64>;
+
+/// The leases that wait for a write.
+#[derive(Default)]
+pub(super) struct PendingLeases {
+    pub(super) pending: Mutex<BTreeMap<Arc<str>, UserLeases>>,
+    pub(super) is_urgent: Notify,
+    pub(super) written: watch::Sender<()>,
+    /// The last write has failed, as on a full disk. Logins then wait for no write.
+    pub(super) is_failing: AtomicBool,
 }
 
 impl Logins {
@@ -76,7 +90,7 @@ impl Logins {
             provider: Provider::open(settings)?.map(Arc::new),
             backend: Backend::open(settings)?,
             https: ListenerLogin { mapping_rules, ..ListenerLogin::default() },
-            leases: Leases::default(),
+            leases: PendingLeases::default(),
             operator_token: random::secret(),
             worker_token: random::secret(),
             requires_login: settings.auth_require_login,

@@ -3,6 +3,7 @@
 //!
 //! Must not know: the wire format of a login.
 
+pub mod attempt;
 pub mod authentication;
 pub mod backend;
 mod cache;
@@ -18,6 +19,7 @@ mod inbound;
 pub mod leases;
 pub mod login_queue;
 pub mod logins;
+pub mod mapping_rules;
 pub mod oidc;
 mod password_check;
 mod redrives;

@@ -13,7 +13,8 @@
 //!
 //! Owns: the documents of sessions, and both texts. Must not know: HTTP, pages, rights.
 
-use super::authentication::{self, Attempt, Validity, Verified};
+use super::attempt::{Attempt, Validity, Verified};
+use super::authentication;
 use super::changes::store_documents;
 use super::failures::LoginFailure;
 use super::leases;

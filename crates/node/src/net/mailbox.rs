@@ -8,7 +8,7 @@
 //! `kafka.inflight_requests_max` requests in flight and one watch per fetched partition. Consumers receive no more than
 //! their credit. An answer counts as fetch memory from the moment of its arrival.
 
-use crate::access::authentication::Verified;
+use crate::access::attempt::Verified;
 use crate::net::fetch_memory::{FetchMemory, Hold};
 use crate::net::loops::{LoopId, Sleeper};
 use contract::users::EditError;

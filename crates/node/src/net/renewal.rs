@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
 
-/// A look costs up to four `stat` calls for each listener. A watch would miss a swapped symbolic link, as Kubernetes uses.
+/// A look costs up to four `stat` calls for each listener.
+/// A watch would miss a swapped symbolic link, as Kubernetes uses.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS of one listener, with the listener's names for the log.

@@ -155,7 +155,7 @@ pub struct ListenerLogin {
     pub admits_unknown_users: bool,
     /// A verified certificate needs no user of its name.
     pub admits_any_certificate: bool,
-    pub mapping_rules: crate::access::certificates::MappingRules,
+    pub mapping_rules: crate::access::mapping_rules::MappingRules,
     /// A certificate without a user and without mapping rules goes by its distinguished name, not its common name.
     pub prefers_distinguished_name: bool,
     /// The protocol creates no object that acts for its owner, so a fleet's logins need not be stored.

@@ -174,7 +174,8 @@ impl Admin {
             Ground::Scope => scope.map(str::to_owned),
             _ => None,
         };
-        let entitlements = entitlements.map(|all| all.words().map(str::to_owned).collect());
+        let is_right = |word: &&str| !matches!(Entitlement::parse(word), Some(Entitlement::DefaultTopic(_)));
+        let entitlements = entitlements.map(|all| all.words().filter(is_right).map(str::to_owned).collect());
         Ok(AccessAnswer { allowed, ground, rule, source, user: user.to_owned(), entitlements })
     }
 }

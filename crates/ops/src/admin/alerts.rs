@@ -12,7 +12,7 @@ use crate::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, 
 use crate::alerts::{Destination, State, deliver, test_notice};
 use kernel::auth::documents::Documents;
 use kernel::auth::registry::Change;
-use kernel::auth::{Action, Resource};
+use kernel::auth::{Action, Kind, Resource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_events::signature;
@@ -223,7 +223,10 @@ impl Admin {
         let scopes: BTreeMap<&str, _> = scopes.iter().map(|scope| (&*scope.name, &scope.ctx)).collect();
         let silences: Vec<_> = AlertSilence::all(&documents).into_values().collect();
         let is_monitor = self.has(Right::Monitor);
-        let sees_all = self.has(Right::Operate);
+        let hides_nothing = |ctx: &&kernel::Ctx| {
+            [Kind::Topic, Kind::Group].into_iter().all(|kind| ctx.principal.may_use_all(kind, Action::Describe))
+        };
+        let sees_all = self.has(Right::Administer) || (self.has(Right::Operate) && scopes.values().all(hides_nothing));
         for mut state in states {
             let name = state.object.name.as_str();
             let ctx = scopes.get(state.object.namespace.as_str());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a caller may do in one namespace, asked in advance, so that the console offers only the actions that can work.
+//! A caller's rights in one namespace, asked in advance, so that the console offers only actions that can work.
 //!
 //! These answers guard nothing, and leave no refusal in the log: every operation checks its caller itself.
 //! An operation without a row here is offered to everybody who may change something, and never to a viewer.
@@ -51,6 +51,8 @@ impl Capabilities {
             ("change_schema_config", Some(scope)) if field("subject").is_none() => {
                 scope.ctx.allows(Resource::Namespace, Action::AlterSettings)
             }
+            ("tail", Some(Scope { ctx, .. })) => field("exchange")
+                .is_none_or(|name| ctx.allows(Resource::Route { namespace: ctx.namespace, name }, Action::Read)),
             (_, Some(scope)) => has_permission(scope, operation, field("name").or(field("queue"))),
         }
     }

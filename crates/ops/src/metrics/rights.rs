@@ -2,22 +2,34 @@
 //! Removes from a page of metrics the series of the objects that a rule hides from the scraper.
 //!
 //! The filter reads the finished text, so it covers every family, including those that a head adds later.
-//! Owns: the labels that name an object. Must not know: any family.
+//! Owns: the labels that name an object. Must not know: the meaning of a value.
 
 use crate::admin::{Admin, Observed};
 use kernel::Ctx;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Action, Resource};
+use service_events::definitions::Kind;
 use std::collections::BTreeMap;
 
 type Labels<'a> = BTreeMap<&'a str, String>;
+
+/// In these families, the label `name` names a definition, which has the rights of its queue.
+const DEFINITIONS: [(&str, Kind); 4] = [
+    ("polylog_trigger_", Kind::Trigger),
+    ("polylog_webhook_", Kind::Webhook),
+    ("polylog_schedule_", Kind::Schedule),
+    ("polylog_inbound_webhook_", Kind::InboundWebhook),
+];
 
 /// Keeps the lines that name only objects which the scraper may describe. Sums over many objects stay.
 pub fn visible_part(page: &str, scraper: &Admin) -> String {
     let observer = scraper.observing(Observed::All);
     let mut scopes = BTreeMap::new();
-    let mut is_visible = |text| {
-        let labels = parse(text);
+    let mut is_visible = |definition: Option<Kind>, text| {
+        let mut labels = parse(text);
+        if let Some((kind, name)) = definition.zip(labels.get("name")) {
+            labels.insert("queue", kind.queue(name));
+        }
         let namespace = labels.get("vhost").map_or(DEFAULT_NAMESPACE, String::as_str);
         let scope = scopes.entry(namespace.to_owned()).or_insert_with(|| observer.enter(namespace).ok());
         labels.iter().all(|(label, name)| {
@@ -29,7 +41,8 @@ pub fn visible_part(page: &str, scraper: &Admin) -> String {
     let mut known = BTreeMap::new();
     let lines = page.split_inclusive('\n').filter(|line| {
         let labels = line.split_once('{').and_then(|(_, rest)| rest.rsplit_once('}'));
-        labels.is_none_or(|(text, _)| *known.entry(text).or_insert_with(|| is_visible(text)))
+        let definition = DEFINITIONS.into_iter().find(|(prefix, _)| line.starts_with(prefix)).map(|(_, kind)| kind);
+        labels.is_none_or(|(text, _)| *known.entry((definition, text)).or_insert_with(|| is_visible(definition, text)))
     });
     lines.collect()
 }

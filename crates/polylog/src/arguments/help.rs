@@ -17,7 +17,7 @@ The service of the Debian package reads its settings from /etc/polylog/environme
 /var/lib/polylog.";
 const ROWS: &[Row] = &[
     Row::new(Task::Operation, &["serve", "ready", "upgrade"], "Run (the default), probe and upgrade the broker"),
-    Row::new(Task::Operation, &["settings", "console", "context"], "Change settings; log in; choose a cluster"),
+    Row::new(Task::Operation, &["login", "console", "context"], "Log in; open the console; choose a cluster"),
     Row::new(Task::Repair, &["fsck", "inspect", "salvage"], "Verify checksums; show a file; save intact data"),
     Row::new(Task::Repair, &["backup", "restore", "migrate"], "Copy a cluster; bring it back; check a move"),
     Row::new(Task::Help, &["help COMMAND"], "Show the verbs and flags of a command"),

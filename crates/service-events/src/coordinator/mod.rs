@@ -311,7 +311,9 @@ impl StateStore for Events {
             return Err("another definition has its revision here; create it again".to_owned());
         }
         // A later user of that name must not inherit the definition. A present owner's rights are checked as always.
-        if let Some(owner) = definition.owner.user.as_ref().filter(|user| self.access.user(user).is_none()) {
+        let is_missing =
+            |user: &&String| self.access.user(user).is_none() && !kernel::auth::entitlements::is_external(user);
+        if let Some(owner) = definition.owner.user.as_ref().filter(is_missing) {
             return Err(format!("this site lacks its owner {owner}"));
         }
         if let store::Body::Trigger(_, run) = &mut definition.body {

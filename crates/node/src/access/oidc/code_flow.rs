@@ -8,7 +8,7 @@
 //! Source: OpenID Connect Core 1.0, sections 3.1 and 12; RFC 7636.
 
 use super::{ANSWER_BYTES_MAX, Provider, REQUEST_TIMEOUT};
-use crate::access::authentication::Verified;
+use crate::access::attempt::Verified;
 use crate::access::failures::LoginFailure;
 use crate::access::login_queue::LoginQueue;
 use crate::settings::Settings;

@@ -14,7 +14,7 @@ mod keys;
 
 pub use code_flow::PendingLogin;
 
-use super::authentication::{Validity, Verified};
+use super::attempt::{Validity, Verified};
 use super::cache::LoginCache;
 use super::failures::LoginFailure;
 use crate::settings::Settings;

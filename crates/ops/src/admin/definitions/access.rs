@@ -64,7 +64,8 @@ pub static USERS: Section = Section {
             change.password_hash = it.secret("password_hash")?;
         }
         it.admin.change_user(it.name(), change).await?;
-        Ok((it.is_new() && it.secrets.is_empty()).then_some("the user has no password yet"))
+        let is_local = !kernel::auth::entitlements::is_external(it.name());
+        Ok((it.is_new() && is_local && it.secrets.is_empty()).then_some("the user has no password yet"))
     }),
     loss: Section::no_loss,
     delete: pending!(|it| it.admin.delete_user(it.name()).await),

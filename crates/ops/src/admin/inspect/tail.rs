@@ -239,7 +239,8 @@ fn tap_key<'a>(
         None | Some(Kind::Pattern) => Resource::EveryKey { namespace, topic: name, filter },
         Some(_) => Resource::Route { namespace, name },
     };
-    if !viewer.ctx.may(resource, Action::Browse) {
+    // A browse must change nothing, but a tap makes a mandatory publish count as routed.
+    if !viewer.ctx.may(resource, Action::Read) {
         return Err(AdminError::forbidden(format!(
             "the user has no permission to read these keys of exchange {name:?}"
         )));

@@ -2,8 +2,9 @@
 //! The console offers only the actions that its user may take, and never says that hidden objects do not exist.
 
 use super::admin::Broker;
-use super::console::Browser;
-use crate::support::process::{polylog, until};
+use super::console::{Browser, send};
+use crate::node::cluster_members::cli;
+use crate::support::process::{Node, TestDir, polylog, until};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -35,14 +36,12 @@ fn each_role_is_offered_its_own_actions_and_a_viewer_no_change() {
     let arguments = ["demo", "--api", &broker.node.http.to_string(), "--parent-pid", &std::process::id().to_string()];
     let mut demo = polylog().args(arguments).stderr(Stdio::null()).spawn().unwrap();
     until(|| broker.node.get("/v1/groups").1.contains("demo-billing"));
-    let [mut viewer, developer, operator] = ["viewer", "developer@/", "operator"].map(|role| {
+    let [viewer, developer, operator] = ["viewer", "developer@/", "operator"].map(|role| {
         let user = &role[..6];
         broker.ok(&format!("PUT /v1/users/{user} {}", json!({ "password": user, "roles": [role] })));
         offered_actions(&broker, user)
     });
     demo.kill().and_then(|()| demo.wait()).unwrap();
-    // This form only asks a question.
-    viewer.remove("check-schema");
     assert_eq!(viewer, BTreeSet::new());
     for action in ["create-topic", "purge-queue", "reset-group", "delete-trigger", "set-policy"] {
         assert!(developer.contains(action) && operator.contains(action), "{action}: {developer:?}");
@@ -58,7 +57,7 @@ fn an_action_is_offered_exactly_if_the_broker_then_allows_it() {
     let broker = Broker::start();
     let actions = [
         ("topic?name=t", "publish-topic", r#"POST /v1/topics/t/records {"value":"x"}"#),
-        ("topic?name=t", "trim-topic", r#"POST /v1/topics/t/trim {"before":{"anchor":"end"}}"#),
+        ("topic?name=t&tab=partitions", "trim-topic", r#"POST /v1/topics/t/trim {"before":{"anchor":"end"}}"#),
         ("topic?name=t", "delete-topic", "DELETE /v1/topics/t"),
         ("topics", "create-topic", "PUT /v1/topics/t2 {}"),
         ("queue?name=q", "publish-queue", r#"POST /v1/messages {"key":"q","payload":"m"}"#),
@@ -98,4 +97,36 @@ fn no_page_tells_a_user_without_permissions_that_nothing_exists() {
         assert!(browser.get(&broker.node, name).body.contains("Your permissions may hide"), "{name}");
     }
     assert!(browser.get(&broker.node, "topic?name=t").body.contains("hidden from you"));
+}
+
+#[test]
+fn a_viewer_taps_no_exchange_and_no_administrator_hides_from_rabbitmqs_api() {
+    let broker = Broker::start();
+    broker.ok(r#"PUT /v1/users/ann {"password":"ann","roles":["viewer"]}"#);
+    assert_eq!(broker.status("ann", r#"POST /v1/tail {"exchange":"amq.fanout"}"#), 403);
+    broker.ok(r#"PUT /v1/users/ann {"roles":["administrator"]}"#);
+    assert_eq!(broker.ok("GET /api/users/ann")["tags"], json!(["administrator"]));
+    assert_eq!(broker.ok("GET /api/users/without-permissions"), json!([]));
+    assert_eq!(broker.status("guest", r#"PUT /api/users/ann {"tags":""}"#), 400);
+}
+
+#[test]
+fn a_denial_hides_names_from_an_operator_in_alerts_and_metrics() {
+    let dir = TestDir::new();
+    let broker = Broker { node: Node::start_with(&dir.data(), &[("POLYLOG_ALERTS_INTERVAL_MS", "100ms")]), dir };
+    broker.ok(r#"PUT /v1/users/ann {"password":"ann","roles":["operator"]}"#);
+    broker.ok("PUT /v1/queues/payroll {}");
+    broker.ok("PUT /v1/topics/a {}");
+    broker.ok("PUT /v1/topics/b {}");
+    broker.ok(r#"PUT /v1/triggers/payroll {"topic":"a","targets":[{"topic":"b"}]}"#);
+    broker.ok(r#"POST /v1/messages {"key":"payroll","payload":"m"}"#);
+    assert_eq!(cli(&broker.node, "alert rule set deep --series backlog --above 0 --for 0s").0, 0);
+    let login = "Authorization: Basic YW5uOmFubg==\r\nX-Forwarded-For: 192.0.2.1\r\n";
+    let shown =
+        || ["/v1/alerts", "/metrics"].map(|path| send(&broker.node, path, login, None).body.contains("payroll"));
+    until(|| shown() == [true; 2]);
+    for name in ["payroll", "trigger.*"] {
+        assert_eq!(cli(&broker.node, &format!("rule add ann --deny all --topic {name}")).0, 0);
+    }
+    assert_eq!(shown(), [false; 2]);
 }

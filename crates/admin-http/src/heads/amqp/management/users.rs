@@ -7,6 +7,7 @@ use super::body::Body;
 use super::body::missing;
 use super::limits;
 use super::request::{Answer, Request, done, merged, not_found, saved};
+use kernel::auth::access::ADMINISTRATOR;
 use model::base64;
 use ops::admin::users::{Secret, User};
 use ops::admin::{Admin, AdminError, ErrorKind, Query, Result, Right, Saved};
@@ -30,7 +31,7 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
             let permitted: HashSet<String> =
                 HashSet::from_iter(admin.permissions(None, None, &Query::all())?.map(|found| found.user).rows);
             let mut users = admin.users(&Query::all())?.map(|user| (user.name.clone(), user)).rows;
-            users.retain(|(name, _)| !permitted.contains(name));
+            users.retain(|(name, user)| !permitted.contains(name) && user.roles.is_empty());
             listing.list_named(&users, row).await
         }
         ("POST", ["bulk-delete"]) => delete_all(admin, request.body).await.map(done),
@@ -42,7 +43,15 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 }
 
 pub async fn save(admin: &Admin, name: &str, body: Body<'_>) -> Result<Saved> {
-    admin.save_user(name, secret(body)?, Some(body.words("tags").ok_or_else(|| missing("tags"))?)).await
+    let tags = body.words("tags").ok_or_else(|| missing("tags"))?;
+    if !names_administrator(&tags) && admin.user(name).is_ok_and(|user| names_administrator(&user.roles)) {
+        return Err(AdminError::invalid("the user has the role administrator: change that with `polylog user role`"));
+    }
+    admin.save_user(name, secret(body)?, Some(tags)).await
+}
+
+fn names_administrator(tags_or_roles: &[String]) -> bool {
+    tags_or_roles.iter().any(|name| name == ADMINISTRATOR)
 }
 
 /// Returns a user for an export. The `password_hash` is empty unless RabbitMQ can use the hash.
@@ -63,7 +72,12 @@ fn row(admin: &Admin, user: &User) -> Value {
 }
 
 fn without_secret(user: &User) -> Value {
-    json!({ "name": user.name, "tags": user.tags, "limits": limits::value(limits::OF_USERS, &user.limits) })
+    // RabbitMQ's tools know no roles, and an audit through them must still find every administrator.
+    let mut tags = user.tags.clone();
+    if names_administrator(&user.roles) && !names_administrator(&tags) {
+        tags.push(ADMINISTRATOR.to_owned());
+    }
+    json!({ "name": user.name, "tags": tags, "limits": limits::value(limits::OF_USERS, &user.limits) })
 }
 
 async fn delete_all(admin: &Admin, body: Body<'_>) -> Result<()> {
@@ -126,8 +140,14 @@ mod tests {
 
     #[test]
     fn an_export_restores_every_form_of_credentials_and_shows_only_usable_hashes() {
-        let user =
-            User { name: "ann".into(), tags: Vec::new(), namespace: None, keys: Vec::new(), limits: Limits::new() };
+        let user = User {
+            name: "ann".into(),
+            tags: Vec::new(),
+            roles: Vec::new(),
+            namespace: None,
+            keys: Vec::new(),
+            limits: Limits::new(),
+        };
         for (credentials, has_hash) in
             [(passwords::credentials(b"a"), false), (vec![passwords::quick(b"a")], true), (Vec::new(), false)]
         {
