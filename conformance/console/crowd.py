@@ -42,11 +42,14 @@ def add_topics(broker):
             created.result()
     broker.operate("PUT", "topics/orders", {"partition_count": 8})
     producer = Producer(settings)
-    for number in range(0, TOPICS, 4):
-        producer.produce(f"topic-{number:05}", b"x" * (number % 997))
     for number in range(80):
         producer.produce(WANTED["largest"], b"x" * 500_000)
         producer.produce("orders", struct.pack(">i", number), partition=number % 8)
+    equal(producer.flush(120), 0, "unsent records")
+    # The trace holds about 1,000 partitions in a second, so the burst comes after the writes that the test looks for.
+    broker.nodes[0].operate("GET", f"topics/{WANTED['largest']}/clients")
+    for number in range(0, TOPICS, 4):
+        producer.produce(f"topic-{number:05}", b"x" * (number % 997))
     equal(producer.flush(120), 0, "unsent records")
 
 
