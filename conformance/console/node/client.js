@@ -289,6 +289,11 @@ async function journeys(browser) {
   // A queue's trace shows a publish, and the audit log shows who started the trace.
   await page.goto(`${ROOT}/queue?name=demo.payments`);
   await act('Trace');
+  // The demo has started a trace of its own.
+  await act('Stop trace');
+  await press('Stop trace');
+  await see('.toast', 'Stop trace');
+  await page.goto(`${ROOT}/trace?queue=demo.payments`);
   await act('Start trace');
   await see('#equal', 'polylog trace start --queue');
   await press('Start trace');
