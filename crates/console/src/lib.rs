@@ -66,10 +66,11 @@ async fn answer(view: &mut View<'_>) -> Result<Outcome> {
         view.fill_form(values);
     }
     let view = &*view;
+    let is_export = view.query.find("export").is_some();
     match (view.page(), view.page().strip_prefix("do/")) {
         (_, Some(action)) => actions::run(view, action).await,
         ("download", _) => pages::message::download(view).await,
-        ("messages", _) if view.query.find("export").is_some() => pages::messages::export(view).await,
+        ("messages", _) if is_export => pages::messages::export(view).await,
         ("sql/csv", _) => pages::workspace::download(view).await,
         ("definitions", _) => pages::access::download_definitions(view).await,
         _ => Ok(Outcome::Page { html: parts::frame::page(view, pages::show(view).await?), error: None }),

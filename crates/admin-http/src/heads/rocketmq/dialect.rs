@@ -96,6 +96,9 @@ impl GroupDialect for RocketMqDialect {
 
     fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>> {
         Box::pin(async move {
+            if !scope.ctx.may_group(id, Action::Read) {
+                return Err(AdminError::forbidden(format!("the user has no permission to read group {id:?}")));
+            }
             let _turn = self.resending.lock().await;
             let id = id.to_owned();
             let done = self.run(scope, move |broker| async move { broker.resend(&id, count_max).await }).await?;
