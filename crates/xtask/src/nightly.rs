@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 929;
+const MINUTES_MAX: u64 = 937;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -88,6 +88,7 @@ fn steps() -> Vec<Step> {
         step(5, "conformance schemas --release"),
         // Most of this time installs and starts Keycloak.
         step(15, "conformance identity --release"),
+        step(8, "conformance console --only size"),
         step(10, "conformance dapr --release"),
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),
