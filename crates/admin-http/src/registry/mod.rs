@@ -117,7 +117,7 @@ fn take_namespace(pages: &Pages, head: &mut Parts) -> Option<String> {
         (node.logins.provider.is_some() || node.logins.backend.is_some()) && access.user(namespace).is_none();
     let Some((user, _)) = rest.split_once(':') else {
         // A JSON Web Token names its user itself.
-        return (may_be_external && rest.starts_with("eyJ")).then(|| namespace.to_owned());
+        return (may_be_external && contract::login::is_jwt(rest.as_bytes())).then(|| namespace.to_owned());
     };
     if access.user(user).is_none() && !may_be_external {
         return None;
