@@ -161,7 +161,7 @@ fn joined(old: &Columns, new: &Columns) -> std::result::Result<Columns, String> 
     };
     let taken = [&SystemColumn::ALL.map(SystemColumn::name)[..], &[PARTITION, ENVELOPE]].concat();
     let fields = evolution::join(old_fields, &new.fields, &taken, on_conflict)?;
-    Ok(Columns { origin: new.origin, is_scalar: new.is_scalar && !fields.is_empty(), fields })
+    Ok(Columns { is_scalar: new.is_scalar && !fields.is_empty(), fields, ..new.clone() })
 }
 
 struct Ids {

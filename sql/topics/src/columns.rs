@@ -18,6 +18,25 @@ pub struct Columns {
     pub fields: Vec<Field>,
     /// The body is a single value, such as `21.5`, which the only field holds.
     pub is_scalar: bool,
+    /// Plans of version 0.2.0 have no envelope, and read their topics as events.
+    #[serde(default)]
+    pub envelope: Envelope,
+    /// The fields that identify a row of a table. Without them, the record's key does.
+    #[serde(default)]
+    pub primary_key: Vec<String>,
+}
+
+/// The meaning of a record: one more row, or a change of the row with its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Envelope {
+    /// Each record is a row.
+    #[default]
+    Append,
+    /// A record replaces the row with its key, and a tombstone deletes that row.
+    Upsert,
+    /// Like `Upsert`, but the row is the field `after` of Debezium's change event.
+    Debezium,
 }
 
 /// The source of a topic's fields.
@@ -75,7 +94,10 @@ impl Columns {
     /// The columns of bodies with this type. A field that has a system column's name, say `_key`, becomes `value_key`.
     pub fn of(origin: Origin, body: Type) -> Columns {
         let Type::Struct(mut fields) = body else {
-            return Columns { origin, fields: vec![Columns::field("value", body)], is_scalar: true };
+            return Columns {
+                is_scalar: true,
+                ..Columns::of(origin, Type::Struct(vec![Columns::field("value", body)]))
+            };
         };
         for at in 0..fields.len() {
             if SystemColumn::named(&fields[at].name).is_some() {
@@ -87,7 +109,17 @@ impl Columns {
                 fields[at].aliases.push(own);
             }
         }
-        Columns { origin, fields, is_scalar: false }
+        Columns { origin, fields, is_scalar: false, envelope: Envelope::Append, primary_key: Vec::new() }
+    }
+
+    /// The positions in [`Columns::schema`] of the columns that identify a row. `None` if the topic holds events.
+    pub fn key(&self) -> Option<Vec<usize>> {
+        let position = |name: &String| self.fields.iter().position(|field| field.name == *name);
+        match self.envelope {
+            Envelope::Append => None,
+            _ if self.primary_key.is_empty() => Some(vec![self.index_of(SystemColumn::Key)]),
+            _ => Some(self.primary_key.iter().filter_map(position).collect()),
+        }
     }
 
     /// A field without aliases, number or default.

@@ -24,8 +24,8 @@ mod table;
 
 pub use broker::{ApiError, Broker, Credentials, LOST, escape, failure_of};
 pub use catalog::Catalog;
-pub use columns::{Columns, Origin, SystemColumn, arrow_type, bytes_of, sql_type, text_of};
-pub use decode::{Decoder, micros_of_millis, timestamp_of};
+pub use columns::{Columns, Envelope, Origin, SystemColumn, arrow_type, bytes_of, sql_type, text_of};
+pub use decode::{Change, Decoder, micros_of_millis, timestamp_of};
 pub use names::respell;
 pub use relation::{Declared, EventTime, Relation, describe, relation};
 pub use sample::Sample;

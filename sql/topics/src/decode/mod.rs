@@ -31,6 +31,16 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The heads' own first headers, which hold fields that only their protocol knows.
 const RESERVED_HEADERS: [&[u8]; 5] = [b"amqp", b"rocketmq", b"mqtt", b"http", b"sqs"];
 
+/// The effect of one record on a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Upsert,
+    /// Only the columns of [`Columns::key`] and the system columns have values.
+    Delete,
+    /// The record names no key, so it changes no row. [`Decoder::last_error`] gives the reason.
+    Unusable,
+}
+
 /// Collects the chosen columns of records.
 pub struct Decoder {
     schema: SchemaRef,
@@ -39,6 +49,7 @@ pub struct Decoder {
     body: Option<Body>,
     rows: usize,
     bytes: usize,
+    last_change: Change,
 }
 
 enum Source {
@@ -83,7 +94,14 @@ impl Decoder {
         };
         let body = || Body { rows: Rows::new(columns, &wanted), schemas: Schemas::new(broker), assumed };
         let body = wanted.contains(&true).then(body);
-        Decoder { schema: Arc::new(schema), sources: projection.iter().map(source).collect(), body, rows: 0, bytes: 0 }
+        Decoder {
+            schema: Arc::new(schema),
+            sources: projection.iter().map(source).collect(),
+            body,
+            rows: 0,
+            bytes: 0,
+            last_change: Change::Upsert,
+        }
     }
 
     pub fn schema(&self) -> &SchemaRef {
@@ -116,6 +134,7 @@ impl Decoder {
                 Source::Headers(column) => push_headers(column, record)?,
             }
         }
+        self.last_change = if record.value.is_some() { Change::Upsert } else { Change::Delete };
         self.rows += 1;
         self.bytes += record.fields.len();
         Ok(())
@@ -124,6 +143,11 @@ impl Decoder {
     /// The reason that a chosen field of the last record is NULL against that record's will.
     pub fn last_error(&self) -> Option<&str> {
         self.body.as_ref()?.rows.error()
+    }
+
+    /// The effect of the last record, if the topic is a table and the projection has [`Columns::key`].
+    pub fn last_change(&self) -> Change {
+        self.last_change
     }
 
     /// The rows since the last [`Decoder::finish`].
