@@ -7,6 +7,7 @@
 use super::hops::CopyCounts;
 use super::output::{Output, Rejection, quoted};
 use super::plan::PlannedInput;
+use super::reader::Observer;
 use super::state::Position;
 use super::stopped;
 use continuous::{Job, Read, Reject};
@@ -145,7 +146,12 @@ impl Input {
     }
 
     /// Reads up to the ends that the last fetch saw. Newer records wait, so a busy topic cannot hold the job forever.
-    pub fn catch_up(&mut self, client: &mut Client, job: &mut Job, output: &mut Output) -> Result<(), Failure> {
+    pub fn catch_up(
+        &mut self,
+        client: &mut Client,
+        job: &mut Job,
+        observer: &mut impl Observer,
+    ) -> Result<(), Failure> {
         let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
         loop {
             let positions = self.fetcher.positions();
@@ -159,13 +165,13 @@ impl Input {
                 return Ok(());
             }
             for fetched in self.fetch(client, Duration::from_millis(100), BTreeSet::new())? {
-                self.feed(&fetched, job, output)?;
+                self.feed(&fetched, job, observer)?;
             }
         }
     }
 
     /// Gives one partition's fetched records to the job.
-    pub fn feed(&mut self, fetched: &Fetched, job: &mut Job, output: &mut Output) -> Result<(), Failure> {
+    pub fn feed(&mut self, fetched: &Fetched, job: &mut Job, observer: &mut impl Observer) -> Result<(), Failure> {
         let partition = fetched.partition;
         let checked_offset = self.checked_offsets.get(&partition).copied().unwrap_or(0);
         let Input { number, is_lookup, topic, fetcher, decoder, offsets, bad_rows, .. } = self;
@@ -187,9 +193,8 @@ impl Input {
             decoder.push(partition, offset, record).map_err(Broken)?;
             let is_new = offset >= checked_offset;
             let copy_counts = CopyCounts::of(record);
-            // The record of a lookup table causes no row.
-            if !*is_lookup {
-                output.copy_counts.add((*number, partition, offset), copy_counts);
+            if is_new {
+                observer.record((!*is_lookup).then_some((*number, partition, offset)), copy_counts);
             }
             if let Some(reason) = decoder.last_error() {
                 bad_rows.push(offsets.len());
@@ -201,11 +206,10 @@ impl Input {
                 if is_new {
                     let rejection =
                         Rejection { reason, is_late: false, topic, partition, offset, key, value, copy_counts };
-                    output.reject(&rejection).map_err(Broken)?;
+                    observer.reject(&rejection).map_err(Broken)?;
                 }
             }
             offsets.push(offset);
-            output.counts.records_in += u64::from(is_new);
             if decoder.is_full() {
                 push(decoder, offsets, bad_rows).map_err(Broken)?;
             }

@@ -5,9 +5,10 @@
 //! Only a record with [`CopyCounts::SPENT`] is merely counted.
 
 use super::encode::{Encoder, Parts};
-use super::hops::{CopyCounts, EpochCounts};
+use super::hops::{CopyCounts, EpochCounts, Origin};
 use super::now_ms;
 use super::plan::{Encoding, Recipe};
+use super::reader::Observer;
 use super::state::{Counts, Progress, key_of};
 use kafka_client::Client;
 use kafka_client::groups::TopicPartition;
@@ -161,27 +162,6 @@ impl Output {
         self.add(self.results, CopyCounts::default(), Some(key), None)
     }
 
-    pub fn reject(&mut self, rejection: &Rejection<'_>) -> Result<(), Failure> {
-        if self.fails_on_error {
-            let place = match *rejection {
-                Rejection { topic: Some(topic), partition: Some(partition), offset: Some(offset), .. } => {
-                    format!("offset {offset} of {topic}-{partition}")
-                }
-                _ => "a computed row".to_owned(),
-            };
-            let reason = rejection.reason;
-            return Err(Failure::new(
-                "22000",
-                format!("The job has on_error = 'fail', and stopped at {place}: {reason}"),
-            ));
-        }
-        *if rejection.is_late { &mut self.counts.late_records } else { &mut self.counts.bad_records } += 1;
-        let Some(copy_counts) = rejection.copy_counts.of_error() else { return Ok(()) };
-        let reason = &quoted(rejection.reason.as_bytes());
-        let shown = Rejection { reason, key: rejection.key.clone(), value: rejection.value.clone(), ..*rejection };
-        self.add(self.errors, copy_counts, None, Some(&serde_json::to_vec(&shown).expect("a rejection is plain data")))
-    }
-
     /// `key` is a whole key of the state topic.
     pub fn forget_state(&mut self, key: &[u8]) -> Result<(), Failure> {
         self.add(self.state, CopyCounts::SPENT, Some(key), None)
@@ -205,5 +185,35 @@ impl Output {
         self.producer.commit(&mut self.client, &self.group, offsets).map_err(failure_of)?;
         self.is_open = false;
         Ok(())
+    }
+}
+
+impl Observer for Output {
+    fn record(&mut self, origin: Option<Origin>, copy_counts: CopyCounts) {
+        self.counts.records_in += 1;
+        if let Some(origin) = origin {
+            self.copy_counts.add(origin, copy_counts);
+        }
+    }
+
+    fn reject(&mut self, rejection: &Rejection<'_>) -> Result<(), Failure> {
+        if self.fails_on_error {
+            let place = match *rejection {
+                Rejection { topic: Some(topic), partition: Some(partition), offset: Some(offset), .. } => {
+                    format!("offset {offset} of {topic}-{partition}")
+                }
+                _ => "a computed row".to_owned(),
+            };
+            let reason = rejection.reason;
+            return Err(Failure::new(
+                "22000",
+                format!("The job has on_error = 'fail', and stopped at {place}: {reason}"),
+            ));
+        }
+        *if rejection.is_late { &mut self.counts.late_records } else { &mut self.counts.bad_records } += 1;
+        let Some(copy_counts) = rejection.copy_counts.of_error() else { return Ok(()) };
+        let reason = &quoted(rejection.reason.as_bytes());
+        let shown = Rejection { reason, key: rejection.key.clone(), value: rejection.value.clone(), ..*rejection };
+        self.add(self.errors, copy_counts, None, Some(&serde_json::to_vec(&shown).expect("a rejection is plain data")))
     }
 }
