@@ -95,12 +95,20 @@ pub fn error_response(severity: Severity, failure: &Failure) -> Vec<u8> {
         Severity::Fatal => "FATAL",
     };
     let mut out = Vec::new();
-    put_message(&mut out, b'E', |body| {
-        for (field, text) in [(b'S', severity), (b'V', severity), (b'C', &failure.code), (b'M', &failure.message)] {
+    put_report(&mut out, b'E', severity, &failure.code, &failure.message);
+    out
+}
+
+pub fn put_notice(out: &mut Vec<u8>, text: &str) {
+    put_report(out, b'N', "NOTICE", "00000", text);
+}
+
+fn put_report(out: &mut Vec<u8>, tag: u8, severity: &str, code: &str, message: &str) {
+    put_message(out, tag, |body| {
+        for (field, text) in [(b'S', severity), (b'V', severity), (b'C', code), (b'M', message)] {
             body.push(field);
             put_text(body, text);
         }
         body.push(0);
     });
-    out
 }

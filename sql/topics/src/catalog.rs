@@ -7,6 +7,7 @@
 use crate::broker::{Broker, failure_of};
 use crate::columns::Origin;
 use crate::names;
+use crate::notices::Notices;
 use crate::relation::{Relation, relation};
 use crate::table::{History, Query, Shared, TopicTable, external, lock};
 use async_trait::async_trait;
@@ -51,6 +52,16 @@ impl Catalog {
 
     pub fn progress(&self) -> Progress {
         lock(&self.shared.query).meter.update(|progress| *progress)
+    }
+
+    /// Tells the client of the current statement about something that was guessed, skipped or cut.
+    pub fn notice(&self, text: String) {
+        self.notices().add(text);
+    }
+
+    /// The notices of the current statement. Its scans keep adding to them after the next statement has begun.
+    pub fn notices(&self) -> Notices {
+        lock(&self.shared.query).meter.notices.clone()
     }
 
     /// Looks up a statement's relations, and gives its unquoted names the case of their columns.

@@ -7,6 +7,7 @@
 use crate::broker::{Broker, failure_of};
 use crate::columns::Columns;
 use crate::decode::Decoder;
+use crate::notices::Notices;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::{DataFusionError, Result};
@@ -143,13 +144,16 @@ pub fn first_key(client: &mut Client, topic: &str) -> Result<Option<Vec<u8>>, Fa
     Ok(key)
 }
 
-/// The progress of one query, which all its scans share.
+/// The progress and the notices of one query, which all its scans share.
 #[derive(Debug, Default)]
-pub(crate) struct Meter(Mutex<Progress>);
+pub(crate) struct Meter {
+    progress: Mutex<Progress>,
+    pub notices: Notices,
+}
 
 impl Meter {
     pub fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

@@ -84,6 +84,7 @@ pub fn serve(session: &mut Session, settings: &[(String, String)], client: UnixS
                 connection.session.begin();
                 let outcome = body.and_then(|body| connection.handle(tag, Fields(&body)));
                 if let Err(failure) = &outcome {
+                    connection.output.put_notices(&connection.session.catalog.notices());
                     connection.output.bytes.extend(wire::error_response(Severity::Error, failure));
                 }
                 if tag == b'Q' {

@@ -6,11 +6,12 @@
 use super::rows::{self, Column, Format};
 use crate::session::types::Type;
 use crate::session::{Plan, Running, Session};
-use crate::wire::{put_message, put_text};
+use crate::wire::{put_message, put_notice, put_text};
 use datafusion::arrow::array::RecordBatch;
 use sql_api::query::Failure;
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
+use topics::Notices;
 
 /// The buffer goes to the client at this size. A slow client then pauses the query.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -28,6 +29,10 @@ impl Output {
 
     pub fn put_empty(&mut self, tag: u8) {
         put_message(&mut self.bytes, tag, |_| {});
+    }
+
+    pub fn put_notices(&mut self, notices: &Notices) {
+        notices.take().iter().for_each(|text| put_notice(&mut self.bytes, text));
     }
 
     pub fn flush(&mut self) -> io::Result<()> {
@@ -49,6 +54,7 @@ pub struct Portal {
     running: Option<Running>,
     /// The rows that the client has not fetched from the current batch.
     unsent: Option<RecordBatch>,
+    notices: Notices,
 }
 
 impl Portal {
@@ -63,7 +69,7 @@ impl Portal {
             *columns = promised.to_vec();
         }
         let columns = columns.map(|columns| rows::with_formats(columns, &formats)).transpose()?;
-        Ok(Portal { columns, plan: Some(plan), running: None, unsent: None })
+        Ok(Portal { columns, plan: Some(plan), running: None, unsent: None, notices: Notices::default() })
     }
 
     /// `None` once the statement has started.
@@ -88,6 +94,7 @@ impl Portal {
     ) -> Result<(), Failure> {
         if let Some(plan) = self.plan.take() {
             self.running = Some(session.start(plan)?);
+            self.notices = session.catalog.notices();
         }
         let running = self.running.as_mut().expect("the statement has started");
         let mut row_count = 0;
@@ -96,6 +103,7 @@ impl Portal {
                 Some(batch) => Some(batch),
                 None => session.next_batch(running)?,
             };
+            output.put_notices(&self.notices);
             let Some(batch) = batch else {
                 match running.tag(row_count).as_str() {
                     "" => output.put_empty(b'I'),
