@@ -56,7 +56,7 @@ impl Visitor for Ignore {
 }
 
 /// Reads a big-endian two's complement number, as Avro's and Confluent's decimals hold one. `None` beyond 128 bits.
-pub(crate) fn unscaled(bytes: &[u8]) -> Option<i128> {
+pub fn unscaled(bytes: &[u8]) -> Option<i128> {
     let sign = if bytes.first().is_some_and(|first| *first >= 0x80) { -1 } else { 0 };
     bytes.iter().try_fold(sign, |sum: i128, byte| Some(sum.checked_mul(256)? | i128::from(*byte)))
 }

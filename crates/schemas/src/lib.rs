@@ -24,7 +24,7 @@ mod to_json;
 pub use bounds::{REFERENCES_MAX, TEXT_BYTES_MAX, TOTAL_TEXT_BYTES_MAX};
 pub use difference::{Change, Line, line_difference};
 pub use errors::{Invalid, ParseError};
-pub use events::{Scalar, Visitor};
+pub use events::{Scalar, Visitor, unscaled};
 pub use framing::{KEY_HEADER, Payload, SchemaId, VALUE_HEADER, identify};
 pub use rows::{Field, Type};
 
@@ -216,6 +216,22 @@ impl Schema {
             Compiled::Avro(avro) => avro.row_type(),
             Compiled::Protobuf(protobuf) => protobuf.row_type(),
             Compiled::Json(json) => json.row_type(),
+        }
+    }
+
+    /// The full name of the Protobuf message that a payload's indexes choose. Other formats have none.
+    pub fn message_name(&self, payload: Payload) -> Option<&str> {
+        match &self.compiled {
+            Compiled::Protobuf(protobuf) => protobuf.message_name(payload),
+            Compiled::Avro(_) | Compiled::Json(_) => None,
+        }
+    }
+
+    /// Like `row_type`, for the result of `message_name`. A message that the schema lacks gives `Type::Json`.
+    pub fn message_type(&self, name: Option<&str>) -> Type {
+        match (&self.compiled, name) {
+            (Compiled::Protobuf(protobuf), Some(name)) => protobuf.named_type(name),
+            _ => self.row_type(),
         }
     }
 }

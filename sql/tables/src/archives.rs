@@ -59,7 +59,7 @@ impl Archives {
         };
         // The broker forgets the stats of a job at a restart.
         let is_new = job.status.map_or(now_ms() - job.created_at_ms < START_MS_MAX, |status| status.records_out == 0);
-        let why = match self.open(&job.definition.plan, columns) {
+        let why = match self.open(topic, &job.definition.plan, columns) {
             Ok(Some(archive)) => {
                 return self.with_client(|client| check_reading(client, topic)).map(|()| Some(archive));
             }
@@ -87,7 +87,7 @@ impl Archives {
         Ok(answer)
     }
 
-    fn open(&self, location: &str, columns: Columns) -> Result<Option<Archive>> {
+    fn open(&self, topic: &str, location: &str, columns: Columns) -> Result<Option<Archive>> {
         let lock = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = lock().remove(location);
         let Known { folder, mut manifests } = match kept {
@@ -114,7 +114,8 @@ impl Archives {
         let broker = self.broker.clone();
         let store = folder.store()?;
         let id = table.metadata.uuid();
-        let archived = Archived { broker, store, id, schema: columns.schema(), columns, layouts, files };
+        let archived =
+            Archived { topic: topic.to_owned(), broker, store, id, schema: columns.schema(), columns, layouts, files };
         let mut known = lock();
         if known.len() >= TABLES_MAX {
             known.clear();

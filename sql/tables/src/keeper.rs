@@ -211,12 +211,14 @@ impl Keeper {
     /// The columns that SQL sees. Without a schema, the fields of the buffered records count too.
     fn newest_columns(&self) -> Result<Vec<Columns>> {
         let described = topics::describe(&self.broker, &self.topic.name)?;
-        if described.origin != Origin::Sample {
+        if described.origin != Origin::Sample || described.envelope == topics::Envelope::Debezium {
             return Ok(vec![described]);
         }
         let mut sample = Sample::default();
         self.records.some_bodies(SAMPLE_RECORDS).for_each(|body| sample.add(body));
-        Ok(vec![described, Columns::of(Origin::Sample, sample.into_type())])
+        let sampled = Columns::of(Origin::Sample, sample.into_type());
+        let sampled = Columns { fields: sampled.fields, is_scalar: sampled.is_scalar, ..described.clone() };
+        Ok(vec![described, sampled])
     }
 
     fn behind(&self, offsets: &BTreeMap<i32, i64>) -> u64 {

@@ -159,8 +159,13 @@ fn joined(old: &Columns, new: &Columns) -> std::result::Result<Columns, String> 
         OnConflict::TakeNew => &[],
         OnConflict::Refuse => return Err("the schema has changed between a record and a single value".to_owned()),
     };
+    // The same number in another Protobuf message is another field, and no renaming.
+    let mut old_fields = old_fields.to_vec();
+    if old.message.is_some() && new.message.is_some() && old.message != new.message {
+        old_fields.iter_mut().for_each(|field| field.number = None);
+    }
     let taken = [&SystemColumn::ALL.map(SystemColumn::name)[..], &[PARTITION, ENVELOPE]].concat();
-    let fields = evolution::join(old_fields, &new.fields, &taken, on_conflict)?;
+    let fields = evolution::join(&old_fields, &new.fields, &taken, on_conflict)?;
     Ok(Columns { is_scalar: new.is_scalar && !fields.is_empty(), fields, ..new.clone() })
 }
 

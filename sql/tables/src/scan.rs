@@ -34,7 +34,7 @@ use object_store::ObjectStore;
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::Arc;
-use topics::{Broker, Columns, Decoder, SystemColumn};
+use topics::{Broker, Catalog, Columns, Decoder, Notices, SystemColumn};
 
 /// One data file.
 #[derive(Debug)]
@@ -48,6 +48,7 @@ pub struct Listed {
 #[derive(Debug)]
 pub struct Archived {
     pub broker: Broker,
+    pub topic: String,
     pub store: Arc<dyn ObjectStore>,
     pub id: uuid::Uuid,
     /// The query's columns.
@@ -99,12 +100,17 @@ impl Archived {
                 .entry((layout, has_errors))
                 .or_insert_with(|| self.holds(&self.layouts[&layout], has_errors, &chosen))
         });
+        let notices = state.config().get_extension::<Catalog>().map(|catalog| catalog.notices()).unwrap_or_default();
+        if exact.iter().any(|file| file.part.bad_rows > 0) && chosen.iter().any(|at| *at < self.columns.fields.len()) {
+            notices
+                .add(format!("topic {:?}: some values of its Iceberg table are NULL, as _error explains", self.topic));
+        }
         let mut plans = Vec::new();
         if !exact.is_empty() || other.is_empty() {
             plans.push(self.read_columns(state, &exact, &chosen)?);
         }
         if !other.is_empty() {
-            plans.push(self.decode_again(state, &other, chosen, filters)?);
+            plans.push(self.decode_again(state, &other, chosen, filters, &notices)?);
         }
         UnionExec::try_new(plans)
     }
@@ -112,8 +118,10 @@ impl Archived {
     /// True if a file that was decoded as `stored` has the values of the chosen columns.
     fn holds(&self, stored: &Columns, has_errors: bool, chosen: &[usize]) -> bool {
         let wanted = &self.columns;
-        let reads_alike =
-            stored.is_scalar == wanted.is_scalar && discriminant(&stored.origin) == discriminant(&wanted.origin);
+        let reads_alike = stored.is_scalar == wanted.is_scalar
+            && discriminant(&stored.origin) == discriminant(&wanted.origin)
+            && (stored.envelope, &stored.primary_key, &stored.message)
+                == (wanted.envelope, &wanted.primary_key, &wanted.message);
         let has = |field| reads_alike && covers(&stored.fields, field);
         if chosen.contains(&wanted.index_of(SystemColumn::Error)) {
             // The error of a row depends on all fields.
@@ -146,6 +154,7 @@ impl Archived {
         files: &[&Listed],
         chosen: Vec<usize>,
         filters: &[Expr],
+        notices: &Notices,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let system = SystemColumn::ALL.map(|column| self.stored_field(self.columns.index_of(column)));
         let mut fields: Vec<Field> =
@@ -170,7 +179,17 @@ impl Archived {
             let columns = self.columns.clone();
             let chosen = chosen.clone();
             let records = self.parquet(state, source.clone(), &fields, share)?;
-            streams.push(Arc::new(Decoding { broker, columns, chosen, schema: schema.clone(), records }));
+            let topic = self.topic.clone();
+            let notices = notices.clone();
+            streams.push(Arc::new(Decoding {
+                broker,
+                topic,
+                notices,
+                columns,
+                chosen,
+                schema: schema.clone(),
+                records,
+            }));
         }
         Ok(Arc::new(StreamingTableExec::try_new(schema, streams, None, [], false, None)?))
     }
@@ -214,6 +233,8 @@ impl Archived {
 #[derive(Clone, Debug)]
 struct Decoding {
     broker: Broker,
+    topic: String,
+    notices: Notices,
     columns: Columns,
     chosen: Vec<usize>,
     schema: SchemaRef,
@@ -240,6 +261,7 @@ impl PartitionStream for Decoding {
                     &mut |partition, offset, record| Ok(decoder.push(partition, offset, record)?),
                 )
                 .map_err(|error| DataFusionError::Execution(error.to_string()))?;
+                decoder.report(&own.topic, &own.notices);
                 if sender.blocking_send(Ok(decoder.finish())).is_err() {
                     break;
                 }

@@ -5,7 +5,7 @@
 //! Invariant: a statement's own relations are looked up afresh. Only lists of tables see older columns.
 
 use crate::broker::{Broker, failure_of};
-use crate::columns::Origin;
+use crate::columns::{Envelope, Origin};
 use crate::names;
 use crate::notices::Notices;
 use crate::relation::{Relation, relation};
@@ -76,10 +76,15 @@ impl Catalog {
         Ok(relations)
     }
 
-    /// Like [`Catalog::relation`], with the newest columns.
+    /// Like [`Catalog::relation`], with the newest columns. The statement gets the relation's notices.
     pub async fn look_up(&self, name: &str) -> Result<Option<Arc<Relation>>, Failure> {
         lock(&self.known).remove(name);
-        self.relation(name).await
+        let Some(found) = self.relation(name).await? else { return Ok(None) };
+        if found.is_partly_sampled {
+            self.notice(format!("the columns of {name:?} come from a sample; CREATE SOURCE declares them"));
+        }
+        found.notices.iter().for_each(|text| self.notice(text.clone()));
+        Ok(Some(found))
     }
 
     /// Finds a relation by its exact name, or else by the only name that differs in case alone.
@@ -142,8 +147,11 @@ fn find_with_history(shared: &Shared, client: &mut Client, name: &str) -> Result
     let Some(mut found) = find(&shared.broker, client, name)? else { return Ok(None) };
     if found.declared.columns.origin == Origin::Sample
         && found.declared.columns.fields.is_empty()
-        && let Some(columns) = shared.history.columns(&found.topic.name)
+        && let Some(mut columns) = shared.history.columns(&found.topic.name)
     {
+        if columns.envelope == Envelope::Append {
+            columns.envelope = found.declared.columns.envelope;
+        }
         found.declared.columns = columns;
     }
     Ok(Some(found))

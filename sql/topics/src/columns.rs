@@ -24,6 +24,9 @@ pub struct Columns {
     /// The fields that identify a row of a table. Without them, the record's key does.
     #[serde(default)]
     pub primary_key: Vec<String>,
+    /// The full name of the Protobuf message that gave the fields. Without a name, the schema's first message did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 /// The meaning of a record: one more row, or a change of the row with its key.
@@ -39,6 +42,19 @@ pub enum Envelope {
     Debezium,
 }
 
+impl Envelope {
+    pub const ALL: [Envelope; 3] = [Envelope::Append, Envelope::Upsert, Envelope::Debezium];
+
+    /// The value of a source's option `envelope`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Envelope::Append => "append",
+            Envelope::Upsert => "upsert",
+            Envelope::Debezium => "debezium",
+        }
+    }
+}
+
 /// The source of a topic's fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,7 +63,7 @@ pub enum Origin {
     Declared,
     /// The schema with this id, which also decodes the bodies that name no schema.
     Registry { schema_id: u32 },
-    /// The newest records.
+    /// The newest and the oldest records.
     Sample,
 }
 
@@ -109,7 +125,7 @@ impl Columns {
                 fields[at].aliases.push(own);
             }
         }
-        Columns { origin, fields, is_scalar: false, envelope: Envelope::Append, primary_key: Vec::new() }
+        Columns { origin, fields, is_scalar: false, envelope: Envelope::Append, primary_key: Vec::new(), message: None }
     }
 
     /// The positions in [`Columns::schema`] of the columns that identify a row. `None` if the topic holds events.

@@ -14,6 +14,7 @@ mod broker;
 mod catalog;
 mod columns;
 mod decode;
+mod inference;
 mod names;
 mod notices;
 mod ranges;
@@ -29,7 +30,7 @@ pub use columns::{Columns, Envelope, Origin, SystemColumn, arrow_type, bytes_of,
 pub use decode::{Change, Decoder, micros_of_millis, timestamp_of};
 pub use names::respell;
 pub use notices::Notices;
-pub use relation::{Declared, EventTime, Relation, describe, relation};
+pub use relation::{Declared, EventTime, Relation, describe, relation, topic_relation};
 pub use sample::Sample;
 pub use scan::{first_key, latest_values};
 pub use table::{Archive, History};

@@ -15,7 +15,19 @@ const REFERENCES_MAX: usize = 256;
 const ENTRY_BYTES: usize = 256;
 
 /// A schema, or the reason that its records cannot be decoded.
-pub(crate) type Found = Result<Schema, String>;
+pub(crate) type Found = Result<Registered, String>;
+
+pub(crate) struct Registered {
+    pub schema: Schema,
+    /// The texts of the schemas that this schema refers to.
+    pub references: Vec<String>,
+}
+
+impl Registered {
+    fn memory_bytes(&self) -> usize {
+        self.schema.memory_bytes() + self.references.iter().map(String::len).sum::<usize>()
+    }
+}
 
 pub(crate) struct Schemas {
     broker: Broker,
@@ -58,7 +70,7 @@ impl Schemas {
             if self.bytes > CACHE_BYTES_MAX {
                 (self.found, self.bytes) = (BTreeMap::new(), 0);
             }
-            self.bytes += ENTRY_BYTES + found.as_ref().map_or(0, Schema::memory_bytes);
+            self.bytes += ENTRY_BYTES + found.as_ref().map_or(0, Registered::memory_bytes);
             self.found.insert(key, found);
         }
         Ok(&self.found[&key])
@@ -99,7 +111,10 @@ impl Schemas {
             return Ok(Err(why));
         }
         let sources: Vec<_> = texts.iter().map(|(name, text)| Source { name, text }).collect();
-        Ok(Schema::parse(format, &stored.schema, &sources).map_err(|why| format!("the schema is unusable: {why}")))
+        Ok(match Schema::parse(format, &stored.schema, &sources) {
+            Ok(schema) => Ok(Registered { schema, references: texts.into_iter().map(|(_, text)| text).collect() }),
+            Err(why) => Err(format!("the schema is unusable: {why}")),
+        })
     }
 
     /// Collects names and texts, with each schema after its own references. `fetches_left` bounds the recursion.

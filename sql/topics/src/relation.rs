@@ -1,25 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finds out what a name in `FROM` means: a declaration, else the registry, else a sample of the newest records.
+//! Finds out what a name in `FROM` means: a declaration, or else a topic with inferred columns.
 //!
-//! Bounds: a sample has [`SAMPLE_RECORDS`] records or [`SAMPLE_BYTES`] of bodies, whichever comes first.
+//! Owns: the default envelope. A compacted topic is a table, because a replay of its events would give other results.
 
 use crate::broker::{Broker, escape, failure_of};
-use crate::columns::{Columns, Origin};
-use crate::decode::schema_header;
-use crate::registry::Schemas;
-use crate::sample::Sample;
-use crate::scan::{Range, read};
+use crate::columns::{Columns, Envelope, Origin};
+use crate::inference::Inference;
+use crate::notices::Notices;
 use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
-use schemas::{SchemaId, Type};
 use serde::{Deserialize, Serialize};
 use sql_api::job::{Kind, Object};
 use sql_api::query::Failure;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
-
-const SAMPLE_RECORDS: i64 = 1000;
-const SAMPLE_BYTES: usize = 8 << 20;
 
 /// The first line of a stored plan, which every reader of a source, sink or view needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,6 +25,9 @@ pub struct Declared {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventTime {
     pub column: String,
+    /// The path to the time inside `column`, if that column is a struct.
+    #[serde(default)]
+    pub fields: Vec<String>,
     /// The watermark trails the highest event time by this much.
     pub delay_ms: u64,
     /// The watermark follows the clock while all partitions are idle.
@@ -40,7 +36,7 @@ pub struct EventTime {
 
 impl Default for EventTime {
     fn default() -> EventTime {
-        EventTime { column: "_timestamp".to_owned(), delay_ms: 5000, advances_when_idle: false }
+        EventTime { column: "_timestamp".to_owned(), fields: Vec::new(), delay_ms: 5000, advances_when_idle: false }
     }
 }
 
@@ -53,11 +49,28 @@ pub struct Relation {
     pub is_view: bool,
     /// The topic's settings. Empty if the user may not see them.
     pub configs: BTreeMap<String, String>,
+    /// The columns come from only some of the records.
+    pub is_partly_sampled: bool,
+    /// The guesses behind the envelope, for each statement that reads the relation.
+    pub notices: Vec<String>,
 }
 
 impl Relation {
     pub fn is_compacted(&self) -> bool {
         self.is_view || self.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+    }
+
+    /// Reads a compacted topic as a table, if nothing else has decided the envelope.
+    fn follow_compaction(&mut self) {
+        if self.is_compacted() {
+            self.declared.columns.envelope = Envelope::Upsert;
+        } else if self.configs.is_empty() {
+            self.notices.push(format!(
+                "you may not see whether topic {:?} is compacted, so each record is a row, even a superseded one; \
+                 ask for the right describe_settings, or for a source with an envelope",
+                self.topic.name
+            ));
+        }
     }
 }
 
@@ -67,22 +80,61 @@ impl Relation {
 /// The user may not read the topic, a source has lost its topic, or the broker does not answer.
 pub fn relation(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {
     match stored(broker, name)? {
-        None => inferred(broker, client, name),
-        Some((object, declared)) => {
-            let topic = client.topic(&object.definition.topic).map_err(failure_of)?;
-            let configs = configs(client, &topic.name)?;
-            Ok(Some(Relation { topic, declared, is_view: object.definition.kind == Kind::View, configs }))
-        }
+        None => inferred(broker, client, name, None),
+        Some((object, declared)) => declared_relation(client, &object, declared).map(Some),
     }
 }
 
-/// The columns of a topic. A declaration counts only if it has that topic's own name.
+/// The columns of a topic, as [`topic_relation`] finds them.
 pub fn describe(broker: &Broker, topic: &str) -> Result<Columns, Failure> {
-    if let Some((_, declared)) = stored(broker, topic)?.filter(|(object, _)| object.definition.topic == topic) {
-        return Ok(declared.columns);
+    Ok(topic_relation(broker, &mut broker.kafka()?, topic, None)?.declared.columns)
+}
+
+/// A topic with this envelope, or with its default. A declaration counts only if it has that topic's own name.
+pub fn topic_relation(
+    broker: &Broker,
+    client: &mut Client,
+    topic: &str,
+    envelope: Option<Envelope>,
+) -> Result<Relation, Failure> {
+    // The columns of a change event's row are not the columns of the event.
+    let applies = |(object, declared): &(Object, Declared)| {
+        let is_debezium = declared.columns.envelope == Envelope::Debezium;
+        object.definition.topic == topic && envelope.is_none_or(|it| (it == Envelope::Debezium) == is_debezium)
+    };
+    let found = match stored(broker, topic)?.filter(applies) {
+        Some((object, declared)) => Some(declared_relation(client, &object, declared)?),
+        None => inferred(broker, client, topic, envelope)?,
+    };
+    let mut found = found.ok_or_else(|| failure_of(ClientError::NoTopic { name: topic.to_owned() }))?;
+    found.declared.columns.envelope = envelope.unwrap_or(found.declared.columns.envelope);
+    Ok(found)
+}
+
+fn declared_relation(client: &mut Client, object: &Object, declared: Declared) -> Result<Relation, Failure> {
+    let Object { name, definition, .. } = object;
+    let topic = client.topic(&definition.topic).map_err(failure_of)?;
+    let configs = configs(client, &topic.name)?;
+    let mut found = Relation {
+        topic,
+        declared,
+        is_view: definition.kind == Kind::View,
+        configs,
+        is_partly_sampled: false,
+        notices: Vec::new(),
+    };
+    // Version 0.2.0 stored no envelope.
+    let plan = serde_json::from_str::<serde_json::Value>(definition.plan.lines().next().unwrap_or_default());
+    let is_old = plan.is_ok_and(|plan| plan["columns"]["envelope"].is_null());
+    if definition.kind != Kind::Source && (is_old || found.is_compacted()) {
+        found.follow_compaction();
+    } else if is_old && (found.is_compacted() || found.configs.is_empty()) {
+        found.notices.push(format!(
+            "source {name:?} is older than envelopes, so each record is a row, even one that compaction will remove; \
+             create the source again to choose its envelope"
+        ));
     }
-    let found = inferred(broker, &mut broker.kafka()?, topic)?;
-    Ok(found.ok_or_else(|| failure_of(ClientError::NoTopic { name: topic.to_owned() }))?.declared.columns)
+    Ok(found)
 }
 
 fn stored(broker: &Broker, name: &str) -> Result<Option<(Object, Declared)>, Failure> {
@@ -105,55 +157,28 @@ fn configs(client: &mut Client, topic: &str) -> Result<BTreeMap<String, String>,
     }
 }
 
-fn inferred(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {
+fn inferred(
+    broker: &Broker,
+    client: &mut Client,
+    name: &str,
+    envelope: Option<Envelope>,
+) -> Result<Option<Relation>, Failure> {
     let topic = match client.topic(name).map_err(failure_of) {
         Err(failure) if matches!(failure.code.as_str(), "42P01" | "22023") => return Ok(None),
         topic => topic?,
     };
     let configs = configs(client, name)?;
     let subject = configs.get("schema.subject").filter(|subject| !subject.is_empty());
-    let schemas = Schemas::new(broker);
-    let columns = match schemas.latest(&subject.cloned().unwrap_or_else(|| format!("{name}-value")))? {
-        Some((_, Err(why))) => return Err(Failure::new("0A000", format!("topic {name:?}: {why}"))),
-        // A JSON Schema without properties says less than the records do.
-        Some((schema_id, Ok(schema))) if !matches!(schema.row_type(), Type::Json) => {
-            Columns::of(Origin::Registry { schema_id }, schema.row_type())
-        }
-        _ => sampled(&schemas, client, &topic)?,
-    };
+    let notices = Notices::default();
+    let mut inference = Inference::new(broker, &topic, &notices);
+    let columns = inference.columns(client, &subject.cloned().unwrap_or_else(|| format!("{name}-value")), envelope)?;
+    let is_partly_sampled = inference.is_partial && columns.origin == Origin::Sample;
+    let is_undecided = envelope.is_none() && columns.envelope == Envelope::Append;
+    let may_be_compacted = !configs.is_empty() || !inference.has_keyless_record();
     let declared = Declared { columns, event_time: EventTime::default() };
-    Ok(Some(Relation { topic, declared, is_view: false, configs }))
-}
-
-fn sampled(schemas: &Schemas, client: &mut Client, topic: &Topic) -> Result<Columns, Failure> {
-    let mut bounds = client.bounds(topic).map_err(failure_of)?;
-    bounds.retain(|_, (start, end)| start < end);
-    // Markers of transactions take offsets too, so a partition's share must not be tiny.
-    let share = (SAMPLE_RECORDS / bounds.len().max(1) as i64).max(8);
-    let range = |(partition, (start, end)): (i32, (i64, i64))| Range { partition, start: start.max(end - share), end };
-    let ranges: Vec<Range> = bounds.into_iter().map(range).collect();
-    let mut sample = Sample::default();
-    let mut bytes = 0;
-    let mut newest_id = None::<(i64, SchemaId)>;
-    read(client, topic, &ranges, &mut |step| {
-        let Some((_, _, record)) = step.record() else { return Ok(ControlFlow::Continue(())) };
-        let inflated = model::content_encoding::inflate(record);
-        let Some(value) = inflated.as_deref().or(record.value) else { return Ok(ControlFlow::Continue(())) };
-        let (id, payload) = schemas::identify(value, schema_header(record));
-        if let Some(id) = id.filter(|_| newest_id.is_none_or(|(time, _)| time <= record.timestamp_ms)) {
-            newest_id = Some((record.timestamp_ms, id));
-        }
-        sample.add(payload.body());
-        bytes += value.len();
-        Ok(if bytes < SAMPLE_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-    })?;
-    // Producers may name their subjects after the records' types, and not after the topic.
-    if let Some((_, id)) = newest_id
-        && let (number, Ok(schema)) = schemas.fetch(id)?
-        && !matches!(schema.row_type(), Type::Json)
-    {
-        let origin = number.map_or(Origin::Sample, |schema_id| Origin::Registry { schema_id });
-        return Ok(Columns::of(origin, schema.row_type()));
+    let mut found = Relation { topic, declared, is_view: false, configs, is_partly_sampled, notices: notices.take() };
+    if is_undecided && may_be_compacted {
+        found.follow_compaction();
     }
-    Ok(Columns::of(Origin::Sample, sample.into_type()))
+    Ok(Some(found))
 }

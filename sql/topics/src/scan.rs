@@ -16,7 +16,7 @@ use datafusion::physical_expr::EquivalenceProperties;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::stream::RecordBatchReceiverStreamBuilder;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
-use kafka_client::fetcher::{Fetcher, Visit};
+use kafka_client::fetcher::{Fetcher, OffsetReset, Visit};
 use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
 use model::batch::Record;
@@ -49,13 +49,15 @@ pub(crate) enum Step<'a> {
     Record(i32, i64, &'a Record<'a>),
     /// A fetch is used up, and has passed this many offsets.
     Fetched(u64),
+    /// Retention or a repair has removed records that the ranges include.
+    Skipped(OffsetReset),
 }
 
 impl<'a> Step<'a> {
     pub fn record(self) -> Option<(i32, i64, &'a Record<'a>)> {
         match self {
             Step::Record(partition, offset, record) => Some((partition, offset, record)),
-            Step::Fetched(_) => None,
+            Step::Fetched(_) | Step::Skipped(_) => None,
         }
     }
 }
@@ -73,7 +75,14 @@ pub(crate) fn read(
     while !left.is_empty() {
         fetcher.set_partition_bytes(fetch_bytes);
         fetch_bytes = fetch_bytes.saturating_mul(2);
-        for fetched in fetcher.poll(client, WAIT, &mut |_| {}).map_err(failure_of)? {
+        let mut resets = Vec::new();
+        let polled = fetcher.poll(client, WAIT, &mut |reset| resets.push(reset)).map_err(failure_of)?;
+        for reset in resets {
+            if visit(Step::Skipped(reset))?.is_break() {
+                return Ok(());
+            }
+        }
+        for fetched in polled {
             let Some(Range { partition, end, .. }) = left.get(&fetched.partition).copied() else { continue };
             let mut outcome = Ok(ControlFlow::Continue(()));
             let walked = fetcher.walk(&fetched, |offset, record| -> Result<Visit, ClientError> {
@@ -206,6 +215,10 @@ impl ScanLane {
         let order = self.order.clone();
         let mut latest = HashMap::new();
         read(&mut order.broker.kafka()?, &order.topic, ranges, &mut |step| match step {
+            Step::Skipped(reset) => {
+                order.meter.notices.add(format!("the topic lost records during the query: {reset}"));
+                Ok(ControlFlow::Continue(()))
+            }
             Step::Fetched(offsets) => {
                 self.progress.offsets_read += offsets;
                 Ok(self.flush())
@@ -249,6 +262,7 @@ impl ScanLane {
             progress.bytes_read += more.bytes_read;
             progress.bad_records += more.bad_records;
         });
+        self.decoder.report(&self.order.topic.name, &self.order.meter.notices);
         let is_refused = !self.decoder.is_empty() && self.batches.blocking_send(Ok(self.decoder.finish())).is_err();
         let is_over = is_refused || self.rows_left == 0 || self.batches.is_closed();
         if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -149,6 +149,14 @@ fn ranges(
     let fixed = lock(&shared.query).bounds.get(&topic.id).cloned();
     let bounds = fixed.map_or_else(|| client.bounds(&topic).map_err(failure_of), Ok)?;
     lock(&shared.query).bounds.insert(topic.id, bounds.clone());
+    let has_retention = relation.configs.get("cleanup.policy").map_or(!relation.is_view, |it| it.contains("delete"));
+    if relation.declared.columns.key().is_some() && has_retention && bounds.values().any(|(start, _)| *start > 0) {
+        let text = format!(
+            "topic {:?} has lost its oldest records, so rows without a later change may be missing",
+            topic.name
+        );
+        lock(&shared.query).meter.notices.add(text);
+    }
     // A view's row hides the earlier records of its key, even if a filter rejects that row.
     let filters = if relation.is_view { &[] } else { filters };
     let windows: Vec<(i32, Window)> = bounds.keys().filter_map(|at| Some((*at, window(filters, *at)?))).collect();

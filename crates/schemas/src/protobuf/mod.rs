@@ -159,6 +159,11 @@ impl Protobuf {
         self.outermost.first().map_or(Type::Json, |first| self.message_type(*first, &mut Expansion::new()))
     }
 
+    pub(crate) fn named_type(&self, full_name: &str) -> Type {
+        let index = self.messages.iter().position(|message| message.full_name == full_name);
+        index.map_or(Type::Json, |index| self.message_type(index, &mut Expansion::new()))
+    }
+
     fn message_type(&self, index: usize, expansion: &mut Expansion) -> Type {
         let message = &self.messages[index];
         match message.meaning {

@@ -36,6 +36,10 @@ impl Protobuf {
         Decoder { schema: self, visitor, stack, steps, digits: String::new() }.message(message, 0..1, 0)
     }
 
+    pub(crate) fn message_name(&self, payload: Payload) -> Option<&str> {
+        self.select(payload).ok().map(|(message, _)| message.full_name.as_str())
+    }
+
     /// The message that the payload's indexes name, and its bytes.
     fn select<'a>(&self, payload: Payload<'a>) -> Result<(&Message, &'a [u8]), Invalid> {
         let mut indexes = Input(match payload {

@@ -112,9 +112,11 @@ impl Session {
         let mut config =
             SessionConfig::new().with_default_catalog_and_schema(namespace, "public").with_target_partitions(threads);
         config.options_mut().execution.time_zone = Some("UTC".to_owned());
+        let catalog = Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker))));
+        // The scan of an Iceberg table finds the statement's notices here.
+        config.set_extension(catalog.clone());
         let context = SessionContext::new_with_config_rt(config, environment);
         continuous::register(&context);
-        let catalog = Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker))));
         let settings = Settings::new(&start.grant);
         system_tables::register(&context, &start.grant, catalog.clone()).map_err(failure)?;
         Ok(Session { settings, catalog, context, runtime, front, limits, is_busy: false })

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `CREATE`: checks a source or a job, makes a job's topics, and stores the plan in the broker.
+//! `CREATE`: checks a job, makes the job's topics, and stores the plan in the broker.
 //!
 //! Invariant: a plan freezes the columns of its inputs, so a later sample, schema or `DROP SOURCE` changes no job.
 //! A statement that is refused for its query or its options creates nothing.
@@ -10,32 +10,20 @@ use crate::sink::{Encoding, PlannedInput, Recipe, avro_schema, is_state, output_
 use datafusion::arrow::datatypes::Schema;
 use kafka_client::Client;
 use kafka_client::topics::LATEST;
-use schemas::{Field, Type};
 use serde::de::IgnoredAny;
 use sql_api::job::{Definition, Kind, Object};
 use sql_api::query::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use topics::{Broker, Catalog, Columns, Declared, EventTime, Origin, Relation, SystemColumn, escape, failure_of};
+use topics::{
+    Broker, Catalog, Columns, Declared, Envelope, EventTime, Origin, Relation, SystemColumn, escape, failure_of,
+};
 
 const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 /// The broker's default may be compaction, which would keep only the last row of each key.
 const APPEND_ONLY: &[(&str, &str)] = &[("cleanup.policy", "delete")];
 /// A shorter epoch would mostly wait for its own commit, and a longer one would outlast its transaction.
 const EPOCHS_MS: std::ops::RangeInclusive<u64> = 50..=30_000;
-
-#[derive(Clone, Debug)]
-pub struct NewSource {
-    pub name: String,
-    pub if_not_exists: bool,
-    pub fields: Vec<Field>,
-    /// The source also has the topic's own columns: its list has a `*`, or no column.
-    pub keeps_inferred: bool,
-    /// The column and the delay in milliseconds.
-    pub watermark: Option<(String, u64)>,
-    pub options: Options,
-    pub statement: String,
-}
 
 #[derive(Clone, Debug)]
 pub struct NewJob {
@@ -48,7 +36,7 @@ pub struct NewJob {
 }
 
 /// False if the name is taken and the statement allows that.
-fn is_free(broker: &Broker, name: &str, if_not_exists: bool) -> Result<bool, Failure> {
+pub(super) fn is_free(broker: &Broker, name: &str, if_not_exists: bool) -> Result<bool, Failure> {
     match broker.find::<Object>(&path_of(name))? {
         None => Ok(true),
         Some(_) if if_not_exists => Ok(false),
@@ -56,62 +44,13 @@ fn is_free(broker: &Broker, name: &str, if_not_exists: bool) -> Result<bool, Fai
     }
 }
 
-fn store(broker: &Broker, name: &str, definition: &Definition) -> Result<(), Failure> {
+pub(super) fn store(broker: &Broker, name: &str, definition: &Definition) -> Result<(), Failure> {
     broker.send::<IgnoredAny>("PUT", &path_of(name), definition)?;
     Ok(())
 }
 
-fn json(plan: &impl serde::Serialize) -> String {
+pub(super) fn json(plan: &impl serde::Serialize) -> String {
     serde_json::to_string(plan).expect("a plan has only texts as keys")
-}
-
-impl NewSource {
-    pub fn create(self, broker: &Broker, client: &mut Client) -> Result<(), Failure> {
-        self.options.allow_only(&["topic", "format", "idle_advance"])?;
-        let format = self.options.choice("format", &["json", "avro", "protobuf", "raw"])?;
-        if !is_free(broker, &self.name, self.if_not_exists)? {
-            return Ok(());
-        }
-        let topic = client.topic(self.options.text("topic").unwrap_or(&self.name)).map_err(failure_of)?.name;
-        if let Some(taken) = self.fields.iter().find(|field| SystemColumn::named(&field.name).is_some()) {
-            return Err(invalid(format!("every source has the column {}, so leave that column out", taken.name)));
-        }
-        let mut columns = Columns::of(Origin::Declared, Type::Struct(Vec::new()));
-        if format == "raw" && !self.fields.is_empty() {
-            return Err(invalid("a raw source has no columns of its own; read the body from _value".to_owned()));
-        } else if format != "raw" && self.keeps_inferred {
-            columns = topics::describe(broker, &topic)?;
-        }
-        for field in self.fields {
-            match columns.fields.iter_mut().find(|own| own.name.eq_ignore_ascii_case(&field.name)) {
-                Some(inferred) if self.keeps_inferred => inferred.kind = field.kind,
-                _ if columns.is_scalar => {
-                    return Err(invalid(format!("the bodies of {topic:?} have only the column value")));
-                }
-                _ => columns.fields.push(field),
-            }
-        }
-        let mut event_time = match self.watermark {
-            None => EventTime::default(),
-            Some((name, delay_ms)) => {
-                EventTime { column: time_column(&columns, &name)?, delay_ms, ..EventTime::default() }
-            }
-        };
-        event_time.advances_when_idle = self.options.choice("idle_advance", &["false", "true"])? == "true";
-        let plan = json(&Declared { columns, event_time });
-        let statement = self.statement;
-        store(broker, &self.name, &Definition { kind: Kind::Source, statement, topic, inputs: Vec::new(), plan })
-    }
-}
-
-fn time_column(columns: &Columns, name: &str) -> Result<String, Failure> {
-    match columns.fields.iter().find(|field| field.name.eq_ignore_ascii_case(name)) {
-        Some(Field { name, kind: Type::Timestamp, .. }) => Ok(name.clone()),
-        None if name.eq_ignore_ascii_case(SystemColumn::Timestamp.name()) => Ok(name.to_lowercase()),
-        _ => {
-            Err(invalid(format!("a watermark needs a time: declare the column as {name} TIMESTAMP, or use _timestamp")))
-        }
-    }
 }
 
 /// A keyed result fills the record's key and body itself, so a column of either name would read back as another value.
@@ -152,13 +91,17 @@ impl NewJob {
             return Ok(kind);
         }
         let relations = catalog.resolve(&mut Recipe::parse(&self.query)?).await?;
+        for (name, _) in relations.iter().filter(|(_, it)| it.declared.columns.origin == Origin::Sample) {
+            catalog.notice(format!("the job keeps the columns and types that a sample gave {name:?}"));
+        }
         let mut recipe = self.recipe(&relations)?;
         let job = recipe.compile(u64::MAX).await?;
         let schema = job.output_schema();
-        let columns = output_columns(&schema)?;
+        let mut columns = output_columns(&schema)?;
         let is_updating = job.key_columns().is_some();
         if let Some(key) = job.key_columns() {
             check_keyed(&schema, key, &columns)?;
+            columns.envelope = Envelope::Upsert;
         }
         if let Some(names) = self.options.text("key") {
             if is_updating {

@@ -7,6 +7,7 @@
 mod create;
 mod options;
 mod show;
+mod source;
 mod syntax;
 
 use datafusion::arrow::array::RecordBatch;
@@ -22,7 +23,7 @@ pub use syntax::parse;
 
 #[derive(Clone, Debug)]
 pub enum Command {
-    CreateSource(create::NewSource),
+    CreateSource(source::NewSource),
     CreateJob(create::NewJob),
     Drop {
         kind: Kind,
@@ -60,7 +61,8 @@ impl Command {
                 return Ok(Outcome { tag: format!("SELECT {}", rows.num_rows()), rows: Some(rows) });
             }
             Command::CreateSource(source) => {
-                catalog.ask(move |broker, client| source.create(broker, client)).await?;
+                let notices = catalog.notices();
+                catalog.ask(move |broker, client| source.create(broker, client, &notices)).await?;
                 ("CREATE", Kind::Source)
             }
             Command::CreateJob(job) => ("CREATE", job.create(catalog).await?),

@@ -24,7 +24,7 @@ impl Listing {
     pub fn schema(&self) -> SchemaRef {
         let names: &[&str] = match self {
             Listing::Tables => &["name", "kind"],
-            Listing::Columns(_) => &["column", "type", "origin"],
+            Listing::Columns(_) => &["column", "type", "origin", "key", "envelope"],
             Listing::Sources => &["name", "topic", "owner"],
             Listing::Jobs(_) => &[
                 "name",
@@ -45,6 +45,7 @@ impl Listing {
             "lag" | "state_bytes" | "rows_out" | "late" | "bad" | "restarts" => {
                 Field::new(*name, DataType::Int64, true)
             }
+            "key" => Field::new(*name, DataType::Boolean, true),
             "watermark" => Field::new(*name, DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into())), true),
             _ => Field::new(*name, DataType::Utf8, true),
         };
@@ -95,9 +96,17 @@ async fn columns(catalog: &Catalog, name: &str) -> Result<Vec<Vec<ScalarValue>>,
         Origin::Registry { schema_id } => format!("schema {schema_id}"),
         Origin::Sample => "sample".to_owned(),
     };
+    let key = columns.key().unwrap_or_default();
+    let envelope = columns.envelope.name();
     let row = |(at, field): (usize, &Arc<Field>)| {
         let origin = if at < columns.fields.len() { &origin } else { "record" };
-        vec![field.name().as_str().into(), sql_type(field.data_type()).into(), origin.into()]
+        vec![
+            field.name().as_str().into(),
+            sql_type(field.data_type()).into(),
+            origin.into(),
+            key.contains(&at).into(),
+            envelope.into(),
+        ]
     };
     Ok(columns.schema().fields().iter().enumerate().map(row).collect())
 }

@@ -2,7 +2,8 @@
 //! Parses our own statements from SQL's tokens. A job's query stays text for `continuous`.
 //!
 //! ```text
-//! CREATE SOURCE [IF NOT EXISTS] name [(column type, ..., WATERMARK FOR column AS column - INTERVAL ...)] [WITH (...)]
+//! CREATE SOURCE [IF NOT EXISTS] name [(column type [PRIMARY KEY], ..., PRIMARY KEY (column, ...),
+//!     WATERMARK FOR column AS column - INTERVAL ...)] [WITH (...)]
 //! CREATE {SINK | MATERIALIZED VIEW} [IF NOT EXISTS] name [WITH (...)] AS query [WITH (...)]
 //! DROP kind [IF EXISTS] name          ALTER kind name {PAUSE | RESUME | REPLAY}
 //! SHOW {JOBS | SOURCES | TABLES}      SHOW CREATE kind name          DESCRIBE name
@@ -10,9 +11,10 @@
 //! Source: the statements follow RisingWave's.
 
 use super::Command;
-use super::create::{NewJob, NewSource};
+use super::create::NewJob;
 use super::options::{Options, millis_of};
 use super::show::Listing;
+use super::source::NewSource;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use schemas::{Field, Type};
@@ -108,30 +110,57 @@ impl Tokens<'_> {
         let name = self.name()?;
         let mut fields = Vec::new();
         let mut watermark = None;
+        let mut keys = Vec::new();
         let mut keeps_inferred = false;
         if self.take(&Token::LParen) {
             self.list(&Token::RParen, |tokens| {
                 if tokens.words(&["WATERMARK", "FOR"]) {
-                    watermark = Some(tokens.watermark()?);
+                    if watermark.replace(tokens.watermark()?).is_some() {
+                        return Err(Failure::new("42P16", "a source has only one WATERMARK"));
+                    }
+                } else if tokens.words(&["PRIMARY", "KEY"]) {
+                    let mut names = Vec::new();
+                    tokens.expect(&Token::LParen)?;
+                    tokens.list(&Token::RParen, |tokens| tokens.word().map(|name| names.push(name)))?;
+                    let _is_flinks_spelling = tokens.words(&["NOT", "ENFORCED"]);
+                    keys.push(names);
                 } else if tokens.take(&Token::Mul) {
                     keeps_inferred = true;
                 } else {
                     tokens.field(&mut fields, 0)?;
+                    if tokens.words(&["PRIMARY", "KEY"]) {
+                        let _is_flinks_spelling = tokens.words(&["NOT", "ENFORCED"]);
+                        keys.extend(fields.last().map(|field| vec![field.name.clone()]));
+                    }
                 }
                 Ok(())
             })?;
         }
+        let primary_key = keys.pop().unwrap_or_default();
+        if !keys.is_empty() {
+            return Err(Failure::new("42P16", "a source has only one primary key; write PRIMARY KEY (a, b)"));
+        }
         let options = self.options()?;
         let statement = self.text.trim().to_owned();
         keeps_inferred |= fields.is_empty();
-        Ok(NewSource { name, if_not_exists, fields, keeps_inferred, watermark, options, statement })
+        Ok(NewSource { name, if_not_exists, fields, keeps_inferred, primary_key, watermark, options, statement })
     }
 
-    /// `column AS column [- INTERVAL '5' SECOND]`, as the column and the delay.
-    fn watermark(&mut self) -> Parsed<(String, u64)> {
-        let column = self.word()?;
-        if !(self.words(&["AS"]) && self.word()?.eq_ignore_ascii_case(&column)) {
-            return Err(self.expected(&format!("AS {column} - INTERVAL '5' SECOND, or another delay")));
+    /// A column, and the fields that lead into that column.
+    fn path(&mut self) -> Parsed<Vec<String>> {
+        let mut names = vec![self.word()?];
+        while self.take(&Token::Period) {
+            names.push(self.word()?);
+        }
+        Ok(names)
+    }
+
+    /// `column AS column [- INTERVAL '5' SECOND]`, as the column's path and the delay.
+    fn watermark(&mut self) -> Parsed<(Vec<String>, u64)> {
+        let column = self.path()?;
+        let name = column.join(".");
+        if !(self.words(&["AS"]) && self.path()?.join(".").eq_ignore_ascii_case(&name)) {
+            return Err(self.expected(&format!("AS {name} - INTERVAL '5' SECOND, or another delay")));
         }
         if !self.take(&Token::Minus) {
             return Ok((column, 0));

@@ -2,7 +2,9 @@
 //! The values of one column without nesting, and the conversions that a value may undergo to enter that column.
 //!
 //! Invariant: no conversion changes a value's meaning. `2.0` and `"2"` fit an integer, and `2.7` does not.
+//! A conversion that guesses a unit or loses digits leaves a remark.
 
+use super::remarks::{Remark, Remarks};
 use crate::columns::{arrow_type, text_of};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,9 +18,9 @@ use std::mem::take;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-const DAY_MICROS: i64 = 86_400_000_000;
+pub(super) const DAY_MICROS: i64 = 86_400_000_000;
 /// The years 1 to 9999, which every client can show.
-const TIMES_MICROS: RangeInclusive<i64> = -62_135_596_800_000_000..=253_402_300_799_999_999;
+pub(super) const TIMES_MICROS: RangeInclusive<i64> = -62_135_596_800_000_000..=253_402_300_799_999_999;
 
 pub(super) enum Cells {
     Booleans(Vec<bool>),
@@ -49,18 +51,21 @@ impl Cells {
 
     /// Appends a value, or nothing if the value does not fit.
     #[inline]
-    pub fn push(&mut self, kind: &Type, value: Scalar<'_>) -> Option<()> {
+    pub fn push(&mut self, kind: &Type, value: Scalar<'_>, remarks: &mut Remarks) -> Option<()> {
         match (self, kind) {
             (Cells::Booleans(cells), _) => cells.push(boolean(value)?),
-            (Cells::Ints(cells), Type::Date) => cells.push(date(value)?),
+            (Cells::Ints(cells), Type::Date) => cells.push(date(value, remarks)?),
             (Cells::Ints(cells), _) => cells.push(integer(value)?.try_into().ok()?),
-            (Cells::Longs(cells), Type::Timestamp) => cells.push(timestamp(value)?),
-            (Cells::Longs(cells), Type::Time) => cells.push(time(value)?),
+            (Cells::Longs(cells), Type::Timestamp) => cells.push(timestamp(value, remarks)?),
+            (Cells::Longs(cells), Type::Time) => cells.push(time(value, remarks)?),
             (Cells::Longs(cells), _) => cells.push(integer(value)?),
-            (Cells::Floats(cells), _) => cells.push(float(value)? as f32),
-            (Cells::Doubles(cells), _) => cells.push(float(value)?),
+            (Cells::Floats(cells), _) => {
+                let wide = rounded_float(value, f32::MANTISSA_DIGITS, remarks)?;
+                cells.push(Some(wide as f32).filter(|narrow| narrow.is_finite() == wide.is_finite())?);
+            }
+            (Cells::Doubles(cells), _) => cells.push(rounded_float(value, f64::MANTISSA_DIGITS, remarks)?),
             (Cells::Decimals(cells), Type::Decimal { precision, scale }) => {
-                cells.push(decimal(value, *precision, *scale)?)
+                cells.push(decimal(value, *precision, *scale, remarks)?)
             }
             (Cells::Decimals(_), _) => return None,
             (Cells::Bytes(ends, bytes), _) => {
@@ -89,6 +94,32 @@ impl Cells {
             Cells::Doubles(cells) => cells.push(0.0),
             Cells::Decimals(cells) => cells.push(0),
             Cells::Bytes(ends, bytes) => ends.push(bytes.len() as i32),
+        }
+    }
+
+    pub fn last_two_differ(&self) -> bool {
+        fn differ<T: PartialEq>(cells: &[T]) -> bool {
+            matches!(cells, [.., first, second] if first != second)
+        }
+        match self {
+            Cells::Booleans(cells) => differ(cells),
+            Cells::Ints(cells) => differ(cells),
+            Cells::Longs(cells) => differ(cells),
+            Cells::Floats(cells) => differ(cells),
+            Cells::Doubles(cells) => differ(cells),
+            Cells::Decimals(cells) => differ(cells),
+            Cells::Bytes(ends, bytes) => ends
+                .last_chunk()
+                .is_some_and(|&[first, second, _]| bytes[first as usize..second as usize] != bytes[second as usize..]),
+        }
+    }
+
+    /// True if the values from `start` on are integers that equal these bytes.
+    pub fn spells(&self, start: usize, text: &str) -> bool {
+        match self {
+            Cells::Ints(cells) => cells[start..].iter().copied().eq(text.bytes().map(i32::from)),
+            Cells::Longs(cells) => cells[start..].iter().copied().eq(text.bytes().map(i64::from)),
+            _ => false,
         }
     }
 
@@ -152,6 +183,10 @@ fn integer(value: Scalar<'_>) -> Option<i64> {
         Scalar::Long(value) => Some(value),
         Scalar::Unsigned(value) => value.try_into().ok(),
         Scalar::Text(text) => text.parse().ok(),
+        Scalar::Decimal { unscaled, scale: scale @ 0.. } => {
+            let one = 10i128.checked_pow(scale as u32)?;
+            (unscaled / one).try_into().ok().filter(|_| unscaled % one == 0)
+        }
         // Beyond 2^53, a float no longer names one integer.
         _ => float(value).filter(|value| value.fract() == 0.0 && value.abs() <= 9.007e15).map(|value| value as i64),
     }
@@ -169,8 +204,22 @@ fn float(value: Scalar<'_>) -> Option<f64> {
     }
 }
 
+/// A fraction is approximate in any float, but an integer, which may be an id, should stay exact.
+#[inline]
+fn rounded_float(value: Scalar<'_>, mantissa_bits: u32, remarks: &mut Remarks) -> Option<f64> {
+    let whole = match value {
+        Scalar::Long(value) => value.unsigned_abs(),
+        Scalar::Unsigned(value) => value,
+        _ => 0,
+    };
+    if whole.leading_zeros() + whole.trailing_zeros() + mantissa_bits < u64::BITS {
+        remarks.add(Remark::Rounded);
+    }
+    float(value)
+}
+
 /// Rounds to the column's scale, as a cast does.
-fn decimal(value: Scalar<'_>, precision: u8, scale: i8) -> Option<i128> {
+fn decimal(value: Scalar<'_>, precision: u8, scale: i8, remarks: &mut Remarks) -> Option<i128> {
     if let Scalar::Decimal { unscaled, scale: own } = value
         && own == scale
     {
@@ -188,46 +237,75 @@ fn decimal(value: Scalar<'_>, precision: u8, scale: i8) -> Option<i128> {
         return None;
     }
     let cut: i128 = format!("{whole}{:0<scale$}", &fraction[..scale.min(fraction.len())]).parse().ok()?;
+    if fraction.bytes().skip(scale).any(|digit| digit != b'0') {
+        remarks.add(Remark::Rounded);
+    }
     let rounds_away = fraction.as_bytes().get(scale).is_some_and(|digit| *digit >= b'5');
     let unscaled = cut.checked_add(i128::from(rounds_away) * if whole.starts_with('-') { -1 } else { 1 })?;
     Decimal128Type::is_valid_decimal_precision(unscaled, precision).then_some(unscaled)
 }
 
-fn date(value: Scalar<'_>) -> Option<i32> {
-    let days = match value {
-        Scalar::Date(days) => days,
-        Scalar::Text(text) => Date32Type::parse(text)?,
-        Scalar::TimestampMicros(micros) => micros.div_euclid(DAY_MICROS).try_into().ok()?,
-        _ => integer(value)?.try_into().ok()?,
+fn date(value: Scalar<'_>, remarks: &mut Remarks) -> Option<i32> {
+    let micros = match value {
+        Scalar::Date(days) => i64::from(days).checked_mul(DAY_MICROS)?,
+        Scalar::Text(text) if text.len() > "2026-01-15".len() => timestamp_of(text)?,
+        Scalar::Text(text) => i64::from(Date32Type::parse(text)?).checked_mul(DAY_MICROS)?,
+        Scalar::TimestampMicros(micros) => micros,
+        _ => integer(value)?.checked_mul(DAY_MICROS)?,
     };
-    TIMES_MICROS.contains(&i64::from(days).checked_mul(DAY_MICROS)?).then_some(days)
+    if micros % DAY_MICROS != 0 {
+        remarks.add(Remark::Rounded);
+    }
+    TIMES_MICROS.contains(&micros).then_some(micros.div_euclid(DAY_MICROS) as i32)
 }
 
-fn time(value: Scalar<'_>) -> Option<i64> {
+fn time(value: Scalar<'_>, remarks: &mut Remarks) -> Option<i64> {
     let micros = match value {
         Scalar::TimeMicros(micros) => micros,
-        Scalar::Text(text) => Time64MicrosecondType::parse(text)?,
+        Scalar::Text(text) => match cast_utils::string_to_time_nanoseconds(text) {
+            Ok(nanos) => whole_micros(nanos, remarks),
+            Err(_) => text.parse().ok()?,
+        },
         _ => return None,
     };
     (0..DAY_MICROS).contains(&micros).then_some(micros)
 }
 
-/// A number counts seconds, milliseconds, microseconds or nanoseconds: the first unit that gives a year before 5138.
-fn timestamp(value: Scalar<'_>) -> Option<i64> {
+fn timestamp(value: Scalar<'_>, remarks: &mut Remarks) -> Option<i64> {
     let micros = match value {
         Scalar::TimestampMicros(micros) => micros,
         Scalar::Date(days) => i64::from(days).checked_mul(DAY_MICROS)?,
-        Scalar::Text(text) => timestamp_of(text).or_else(|| timestamp(Scalar::Long(text.parse().ok()?)))?,
+        Scalar::Text(text) => match cast_utils::string_to_datetime(&chrono::Utc, text) {
+            Ok(time) => time.timestamp() * 1_000_000 + whole_micros(time.timestamp_subsec_nanos().into(), remarks),
+            Err(_) => micros_of_number(value, remarks)?,
+        },
+        _ => micros_of_number(value, remarks)?,
+    };
+    TIMES_MICROS.contains(&micros).then_some(micros)
+}
+
+/// A number counts seconds, milliseconds, microseconds or nanoseconds: the first unit that gives a year before 5138.
+#[inline]
+fn micros_of_number(value: Scalar<'_>, remarks: &mut Remarks) -> Option<i64> {
+    let micros = match value {
         Scalar::Double(seconds) if seconds.abs() < 1e11 => (seconds * 1e6).round() as i64,
         Scalar::Double(millis) if millis.abs() < 1e14 => (millis * 1e3).round() as i64,
         _ => match integer(value)? {
             seconds if seconds.unsigned_abs() < 10u64.pow(11) => seconds * 1_000_000,
             millis if millis.unsigned_abs() < 10u64.pow(14) => millis * 1000,
             micros if micros.unsigned_abs() < 10u64.pow(17) => micros,
-            nanos => nanos / 1000,
+            nanos => whole_micros(nanos, remarks),
         },
     };
-    TIMES_MICROS.contains(&micros).then_some(micros)
+    remarks.add(Remark::GuessedUnit);
+    Some(micros)
+}
+
+pub(super) fn whole_micros(nanos: i64, remarks: &mut Remarks) -> i64 {
+    if nanos % 1000 != 0 {
+        remarks.add(Remark::Rounded);
+    }
+    nanos.div_euclid(1000)
 }
 
 /// Reads RFC 3339 as microseconds, also with a space for the `T`. A time without a zone is UTC.

@@ -8,14 +8,12 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// Adds one row, or none if `body` is not exactly one JSON value.
+/// Gives the events of `body`, and fails if that is not exactly one JSON value.
 #[inline]
-pub(super) fn push(rows: &mut Rows, body: &[u8]) -> Result<(), String> {
-    rows.push(|rows| {
-        // One check of the whole body is quicker than a check of each text, and covers the skipped fields too.
-        let text = std::str::from_utf8(body).map_err(|why| format!("the body is not JSON: {why}"))?;
-        read(rows, text).map_err(|why| format!("the body is not JSON: {why}"))
-    })
+pub(super) fn visit(rows: &mut Rows, body: &[u8]) -> Result<(), String> {
+    // One check of the whole body is quicker than a check of each text, and covers the skipped fields too.
+    let text = std::str::from_utf8(body).map_err(|why| format!("the body is not JSON: {why}"))?;
+    read(rows, text).map_err(|why| format!("the body is not JSON: {why}"))
 }
 
 /// Gives the events of a value that a schema holds.

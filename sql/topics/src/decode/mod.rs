@@ -1,29 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Turns records into Arrow batches, one record at a time, so that a bad record spoils no other record.
 //!
-//! Owns: the choice of each record's format, and the system columns. Must not know: where records come from.
+//! Owns: the system columns, and the notices about records. Must not know: where records come from.
 //! Invariant: a field's value never depends on the other fields that a query selects. A value of the wrong type is
 //! NULL alone; a body that cannot be parsed makes every field NULL.
 
+mod body;
 mod cells;
+mod debezium;
 mod json;
+mod logical;
+mod remarks;
+mod resolver;
 mod rows;
+mod writer;
 
 use crate::broker::Broker;
-use crate::columns::{Columns, Origin, SystemColumn, text_of};
-use crate::registry::Schemas;
+use crate::columns::{Columns, Envelope, SystemColumn, text_of};
+use crate::notices::Notices;
+use body::{Body, NO_KEY};
 use datafusion::arrow::array::{
     ArrayRef, Int32Builder, Int64Builder, MapBuilder, MapFieldNames, RecordBatch, RecordBatchOptions, StringBuilder,
     TimestampMicrosecondBuilder,
 };
 use datafusion::arrow::datatypes::SchemaRef;
 use model::batch::Record;
-use rows::Rows;
-use schemas::{Format, SchemaId};
 use sql_api::query::Failure;
 use std::sync::Arc;
 
 pub use cells::{micros_of_millis, timestamp_of};
+pub(crate) use debezium::{Event, Operation, Wrapper};
+pub(crate) use writer::WriterType;
 
 /// A decoder is full at this many rows, or at this many bytes of records.
 const BATCH_ROWS: usize = 8192;
@@ -50,6 +57,10 @@ pub struct Decoder {
     rows: usize,
     bytes: usize,
     last_change: Change,
+    is_table: bool,
+    /// The notices about the first record with a NULL against its will, and about the first unusable record.
+    first_bad: Option<String>,
+    first_unusable: Option<String>,
 }
 
 enum Source {
@@ -59,13 +70,6 @@ enum Source {
     Timestamp(TimestampMicrosecondBuilder),
     Text(SystemColumn, StringBuilder),
     Headers(Box<MapBuilder<StringBuilder, StringBuilder>>),
-}
-
-struct Body {
-    rows: Rows,
-    schemas: Schemas,
-    /// The schema of bodies that name none.
-    assumed: Option<SchemaId>,
 }
 
 impl Decoder {
@@ -87,13 +91,12 @@ impl Decoder {
             Some(column) => Source::Text(column, StringBuilder::new()),
         };
         let checks_all = projection.contains(&columns.index_of(SystemColumn::Error));
-        let wanted: Vec<bool> = (0..columns.fields.len()).map(|at| checks_all || projection.contains(&at)).collect();
-        let assumed = match columns.origin {
-            Origin::Registry { schema_id } => Some(SchemaId::Number(schema_id)),
-            Origin::Declared | Origin::Sample => None,
-        };
-        let body = || Body { rows: Rows::new(columns, &wanted), schemas: Schemas::new(broker), assumed };
-        let body = wanted.contains(&true).then(body);
+        let key = columns.key().unwrap_or_default();
+        let is_wanted = |at| checks_all || projection.contains(&at) || key.contains(&at);
+        let wanted: Vec<bool> = (0..columns.fields.len()).map(is_wanted).collect();
+        // Only the body of a change event tells a delete from an update.
+        let needs_body = wanted.contains(&true) || columns.envelope == Envelope::Debezium && !wanted.is_empty();
+        let body = needs_body.then(|| Body::new(broker, columns, &wanted));
         Decoder {
             schema: Arc::new(schema),
             sources: projection.iter().map(source).collect(),
@@ -101,6 +104,9 @@ impl Decoder {
             rows: 0,
             bytes: 0,
             last_change: Change::Upsert,
+            is_table: columns.envelope != Envelope::Append,
+            first_bad: None,
+            first_unusable: None,
         }
     }
 
@@ -113,12 +119,24 @@ impl Decoder {
     /// # Errors
     /// The registry does not answer. The decoder has added no row then.
     pub fn push(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), Failure> {
-        if let Some(body) = &mut self.body {
-            let inflated = model::content_encoding::inflate(record);
-            body.push(&Record { value: inflated.as_deref().or(record.value), ..*record })?;
-            self.bytes += inflated.map_or(0, |inflated| inflated.len());
+        self.last_change = match &mut self.body {
+            Some(body) => {
+                let inflated = model::content_encoding::inflate(record);
+                self.bytes += inflated.as_ref().map_or(0, |inflated| inflated.len());
+                body.push(&Record { value: inflated.as_deref().or(record.value), ..*record })?
+            }
+            None if self.is_table && record.key.is_none() => Change::Unusable,
+            None if record.value.is_none() => Change::Delete,
+            None => Change::Upsert,
+        };
+        let error = error_of(self.body.as_ref(), self.last_change);
+        if let Some(error) = error {
+            let (first, effect) = match self.last_change {
+                Change::Unusable => (&mut self.first_unusable, "some records were skipped"),
+                Change::Upsert | Change::Delete => (&mut self.first_bad, "some values are NULL, as _error explains"),
+            };
+            first.get_or_insert_with(|| format!("{effect}; at offset {offset} of partition {partition}, {error}"));
         }
-        let error = self.body.as_ref().and_then(|body| body.rows.error());
         for source in &mut self.sources {
             match source {
                 Source::Field(_) => {}
@@ -134,7 +152,6 @@ impl Decoder {
                 Source::Headers(column) => push_headers(column, record)?,
             }
         }
-        self.last_change = if record.value.is_some() { Change::Upsert } else { Change::Delete };
         self.rows += 1;
         self.bytes += record.fields.len();
         Ok(())
@@ -142,10 +159,21 @@ impl Decoder {
 
     /// The reason that a chosen field of the last record is NULL against that record's will.
     pub fn last_error(&self) -> Option<&str> {
-        self.body.as_ref()?.rows.error()
+        error_of(self.body.as_ref(), self.last_change)
     }
 
-    /// The effect of the last record, if the topic is a table and the projection has [`Columns::key`].
+    /// The guesses and cuts in the sound records so far. These texts quote no value.
+    pub fn remarks(&self) -> impl Iterator<Item = String> {
+        self.body.iter().flat_map(|body| body.rows.remarks())
+    }
+
+    /// Tells a query's client about the remarks and the bad records so far. Call this before passing on a batch.
+    pub fn report(&self, topic: &str, notices: &Notices) {
+        let texts = self.first_unusable.iter().chain(&self.first_bad).cloned().chain(self.remarks());
+        texts.for_each(|text| notices.add(format!("topic {topic:?}: {text}")));
+    }
+
+    /// The effect of the last record, if the topic is a table.
     pub fn last_change(&self) -> Change {
         self.last_change
     }
@@ -184,40 +212,14 @@ impl Decoder {
     }
 }
 
-impl Body {
-    fn push(&mut self, record: &Record<'_>) -> Result<(), Failure> {
-        let Some(value) = record.value else {
-            self.rows.push_nulls(None);
-            return Ok(());
-        };
-        let (named, payload) = schemas::identify(value, schema_header(record));
-        if named.is_none() && (self.assumed.is_none() || value.starts_with(b"{")) {
-            match json::push(&mut self.rows, value) {
-                Ok(()) => return Ok(()),
-                // One Avro body in 256 begins like a JSON object.
-                Err(_) if self.assumed.is_some() => {}
-                Err(why) => {
-                    self.rows.push_nulls(Some(why));
-                    return Ok(());
-                }
-            }
-        }
-        let id = named.or(self.assumed).expect("a body without any schema was read as JSON");
-        let pushed = match self.schemas.by_id(id)? {
-            Err(why) => Err(why.clone()),
-            Ok(schema) if schema.format() == Format::Json => json::push(&mut self.rows, payload.body()),
-            Ok(schema) => self.rows.push(|rows| schema.visit(payload, rows).map_err(|why| why.to_string())),
-        };
-        if let Err(why) = pushed {
-            self.rows.push_nulls(Some(why));
-        }
-        Ok(())
-    }
+#[inline]
+fn error_of(body: Option<&Body>, change: Change) -> Option<&str> {
+    body.map_or((change == Change::Unusable).then_some(NO_KEY), |body| body.rows.error())
 }
 
-/// The header that names the value's schema. Serializers and the broker's check read the last one.
-pub(crate) fn schema_header<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
-    record.headers().filter(|(key, _)| *key == schemas::VALUE_HEADER.as_bytes()).last()?.1
+/// The header that names the schema of the key or the value. Serializers and the broker's check read the last one.
+pub(crate) fn schema_header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {
+    record.headers().filter(|(key, _)| *key == name.as_bytes()).last()?.1
 }
 
 /// The value of the first header with this name.

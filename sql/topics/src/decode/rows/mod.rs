@@ -4,12 +4,21 @@
 //! Owns: the match of a body's keys with the fields, defaults for missing fields, and the undoing of a broken row.
 //! Must not know: any format. Invariant: between two rows, all chosen fields have the same number of values.
 
+mod key;
+mod resolution;
+
 use super::cells::{Cells, write_json};
-use crate::columns::{Columns, Origin, arrow_type, sql_type};
+use super::debezium::{PLACEHOLDER, is_placeholder};
+use super::logical::Logical;
+use super::remarks::{Remark, Remarks};
+use crate::columns::{Columns, Envelope, Origin, arrow_type, sql_type};
 use datafusion::arrow::array::{ArrayRef, ListArray, MapArray, StructArray};
 use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
 use datafusion::arrow::datatypes::DataType;
 use schemas::{Field, Scalar, Type, Visitor};
+use std::sync::Arc;
+
+pub(super) use resolution::{Resolution, Version};
 
 /// The column of the whole body.
 const ROOT: usize = 0;
@@ -21,6 +30,16 @@ pub(super) struct Rows {
     columns: Vec<Column>,
     is_scalar: bool,
     ignores_case: bool,
+    is_sampled: bool,
+    is_debezium: bool,
+    /// Connect's logical types apply: to change events, and to keys.
+    converts: bool,
+    /// The columns of the primary key.
+    key: Vec<usize>,
+    /// The events complete the key of the last row, and begin no row.
+    is_in_key: bool,
+    /// `None` while the events come from JSON without a schema.
+    resolution: Option<Arc<Resolution>>,
     /// The open lists and objects, with the innermost last.
     open: Vec<Open>,
     /// The column for the value of the latest key.
@@ -36,6 +55,7 @@ struct Column {
     kind: Type,
     is_valid: Vec<bool>,
     shape: Shape,
+    remarks: Remarks,
 }
 
 enum Shape {
@@ -75,6 +95,7 @@ enum Open {
 }
 
 impl Rows {
+    /// `wanted` includes the fields of the primary key.
     pub fn new(columns: &Columns, wanted: &[bool]) -> Rows {
         let is_scalar = columns.is_scalar;
         let ignores_case = columns.origin == Origin::Declared;
@@ -82,12 +103,19 @@ impl Rows {
             columns: Vec::new(),
             is_scalar,
             ignores_case,
+            is_sampled: columns.origin == Origin::Sample,
+            is_debezium: columns.envelope == Envelope::Debezium,
+            converts: columns.envelope == Envelope::Debezium,
+            key: Vec::new(),
+            is_in_key: false,
+            resolution: None,
             open: Vec::new(),
             keyed: ROOT,
             text: Vec::new(),
             error: None,
         };
         rows.add_column("", &Type::Struct(columns.fields.clone()), wanted);
+        rows.key = columns.key().into_iter().flatten().filter_map(|at| rows.members(ROOT).get(at)?.column).collect();
         rows
     }
 
@@ -95,7 +123,13 @@ impl Rows {
     fn add_column(&mut self, path: &str, kind: &Type, wanted: &[bool]) -> usize {
         let at = self.columns.len();
         let shape = Shape::Plain(Cells::new(kind));
-        self.columns.push(Column { path: path.to_owned(), kind: kind.clone(), is_valid: Vec::new(), shape });
+        self.columns.push(Column {
+            path: path.to_owned(),
+            kind: kind.clone(),
+            is_valid: Vec::new(),
+            shape,
+            remarks: Remarks::default(),
+        });
         self.columns[at].shape = match kind {
             Type::List(item) => Shape::List { ends: vec![0], items: self.add_column(&format!("{path}[]"), item, &[]) },
             Type::Map(value) => {
@@ -120,21 +154,55 @@ impl Rows {
         self.error.as_deref()
     }
 
+    pub fn set_error(&mut self, error: Option<String>) {
+        self.error = error;
+    }
+
+    /// Everything that was guessed, skipped or cut in any row so far.
+    pub fn remarks(&self) -> impl Iterator<Item = String> {
+        self.columns.iter().flat_map(|it| it.remarks.texts(&it.path, || sql_type(&arrow_type(&it.kind))))
+    }
+
+    /// Reads the next events under this writer's schema.
+    #[inline]
+    pub fn follow(&mut self, resolution: Option<Arc<Resolution>>) {
+        self.resolution = resolution;
+    }
+
     /// Adds the row whose events `walk` gives. If `walk` fails, nothing of that row stays.
     #[inline]
-    pub fn push(&mut self, walk: impl FnOnce(&mut Rows) -> Result<(), String>) -> Result<(), String> {
+    pub fn push<T>(&mut self, walk: impl FnOnce(&mut Rows) -> Result<T, String>) -> Result<T, String> {
         let count = self.columns[ROOT].is_valid.len();
-        self.error = None;
-        self.keyed = if self.is_scalar { ROOT + 1 } else { ROOT };
-        if let Err(why) = walk(self) {
+        self.error = self.resolution.as_ref().and_then(|resolution| resolution.error.clone());
+        self.keyed = self.body_column();
+        let walked = walk(self);
+        if walked.is_err() {
             self.open.clear();
             self.truncate(ROOT, count);
-            return Err(why);
-        }
-        if self.is_scalar {
+        } else if self.is_scalar {
             self.end_struct(ROOT);
         }
-        Ok(())
+        walked
+    }
+
+    /// Removes the last row.
+    pub fn pop(&mut self) {
+        self.truncate(ROOT, self.columns[ROOT].is_valid.len() - 1);
+    }
+
+    /// True if the last body was no object.
+    pub fn is_last_null(&self) -> bool {
+        self.is_null(ROOT)
+    }
+
+    #[inline]
+    fn is_null(&self, at: usize) -> bool {
+        self.columns[at].is_valid.last() == Some(&false)
+    }
+
+    #[inline]
+    fn body_column(&self) -> usize {
+        if self.is_scalar { ROOT + 1 } else { ROOT }
     }
 
     pub fn push_nulls(&mut self, error: Option<String>) {
@@ -151,13 +219,81 @@ impl Rows {
     /// Takes the next value as JSON, after [`Rows::wants_text`].
     pub fn json(&mut self, json: &str) {
         let at = self.target();
-        match &mut self.columns[at] {
-            _ if json == "null" => self.push_null(at),
-            Column { kind: Type::Json, shape: Shape::Plain(cells), is_valid, .. } => {
-                is_valid.push(cells.push(&Type::Text, Scalar::Text(json)).is_some());
+        if json == "null" {
+            self.push_null(at);
+        } else if self.is_in_key && self.open.is_empty() && json.starts_with('{') {
+            // The object is the whole key, and not the value of the key's only column.
+            self.keyed = ROOT;
+            if let Err(why) = super::json::visit(self, json.as_bytes()) {
+                self.error = Some(why);
             }
-            _ => self.scalar(Scalar::Text(json.trim_matches('"'))),
+        } else if self.converts
+            && json.starts_with('"')
+            && let Ok(text) = serde_json::from_str::<String>(json)
+        {
+            self.convert(at, Scalar::Text(&text));
+        } else if let Some(number) = self.logical(at).convert_object(json.as_bytes(), &self.columns[at].kind) {
+            self.put(at, number);
+        } else if self.holds_placeholder(json.as_bytes()) {
+            self.unavailable(at);
+        } else if self.columns[at].kind == Type::Json {
+            self.put_json(at, json);
+        } else {
+            self.put(at, Scalar::Text(json.trim_matches('"')));
         }
+    }
+
+    fn put_json(&mut self, at: usize, json: &str) {
+        if let Column { shape: Shape::Plain(cells), is_valid, remarks, .. } = &mut self.columns[at] {
+            is_valid.push(cells.push(&Type::Text, Scalar::Text(json), remarks).is_some());
+        }
+    }
+
+    #[inline]
+    fn put(&mut self, at: usize, value: Scalar<'_>) {
+        let Column { kind, is_valid, shape, remarks, .. } = &mut self.columns[at];
+        if matches!(value, Scalar::Null) {
+            self.push_null(at);
+        } else if let Shape::Plain(cells) = shape
+            && cells.push(kind, value, remarks).is_some()
+        {
+            is_valid.push(true);
+        } else {
+            self.scalar_mismatch(at, value);
+        }
+    }
+
+    #[inline]
+    fn logical(&self, at: usize) -> Logical {
+        match &self.resolution {
+            Some(resolution) if self.converts => resolution.logicals[at],
+            None if self.converts && self.is_debezium => Logical::Unknown,
+            _ => Logical::None,
+        }
+    }
+
+    /// Like [`Rows::put`], for a value that Kafka Connect has written.
+    fn convert(&mut self, at: usize, value: Scalar<'_>) {
+        if self.is_debezium && is_placeholder(value) {
+            return self.unavailable(at);
+        }
+        let logical = self.logical(at);
+        let Column { kind, remarks, .. } = &mut self.columns[at];
+        match logical.convert(value, kind, remarks) {
+            Some(Scalar::Text(text)) if *kind == Type::Json && logical.holds_json(text) => self.put_json(at, text),
+            Some(value) => self.put(at, value),
+            None => self.scalar_mismatch(at, value),
+        }
+    }
+
+    /// Gives NULL for Debezium's placeholder.
+    #[cold]
+    fn unavailable(&mut self, at: usize) {
+        self.push_null(at);
+        let path = &self.columns[at].path;
+        self.error.get_or_insert_with(|| {
+            format!("{path}: the update lacks this large, unchanged value; give the table REPLICA IDENTITY FULL")
+        });
     }
 
     /// One array for each field, or `None` for a field that nobody has chosen.
@@ -188,7 +324,7 @@ impl Rows {
             (Shape::List { ends, items }, DataType::List(field)) => {
                 let offsets = offsets(ends);
                 let items = *items;
-                std::sync::Arc::new(ListArray::new(field, offsets, self.array(items), nulls))
+                Arc::new(ListArray::new(field, offsets, self.array(items), nulls))
             }
             (Shape::Map { ends, keys, values }, DataType::Map(field, _)) => {
                 let offsets = offsets(ends);
@@ -196,11 +332,11 @@ impl Rows {
                 let values = *values;
                 let DataType::Struct(pair) = field.data_type() else { unreachable!("a map's entries are structs") };
                 let entries = StructArray::new(pair.clone(), vec![self.array(keys), self.array(values)], None);
-                std::sync::Arc::new(MapArray::new(field, offsets, entries, nulls, false))
+                Arc::new(MapArray::new(field, offsets, entries, nulls, false))
             }
             (Shape::Struct(_), DataType::Struct(fields)) => {
                 let arrays = self.children(at).into_iter().flatten().map(|child| self.array(child)).collect();
-                std::sync::Arc::new(StructArray::new(fields, arrays, nulls))
+                Arc::new(StructArray::new(fields, arrays, nulls))
             }
             _ => unreachable!("a column's shape follows its type"),
         }
@@ -248,6 +384,13 @@ impl Rows {
         children.into_iter().flatten().for_each(|child| self.truncate(child, count));
     }
 
+    #[cold]
+    fn scalar_mismatch(&mut self, at: usize, value: Scalar<'_>) {
+        self.text.clear();
+        write_json(&mut self.text, value);
+        self.mismatch(at);
+    }
+
     /// Gives NULL for a value that does not fit. `self.text` holds that value.
     #[cold]
     fn mismatch(&mut self, at: usize) {
@@ -274,14 +417,22 @@ impl Rows {
             let Some(child) = member.column.filter(|child| self.columns[*child].is_valid.len() == count) else {
                 continue;
             };
-            match member.field.default.clone() {
+            // A default in the primary key would hide the value in the record's key.
+            let applies = |default: &&serde_json::Value| {
+                !default.is_null()
+                    && !self.key.contains(&child)
+                    && self.resolution.as_ref().is_none_or(|resolution| resolution.uses_defaults)
+            };
+            match member.field.default.as_ref().filter(applies).cloned() {
                 None => self.push_null(child),
                 Some(default) => {
                     // The record is sound even if its schema's default does not fit.
                     let open = std::mem::take(&mut self.open);
                     let error = self.error.take();
                     self.keyed = child;
+                    let resolution = self.resolution.take();
                     self.visit_default(&default);
+                    self.resolution = resolution;
                     (self.open, self.error) = (open, error);
                 }
             }
@@ -308,7 +459,8 @@ impl Rows {
             self.write_separator();
             return self.text.push(bracket);
         }
-        let column = self.target();
+        let is_whole_key = self.is_in_key && self.open.is_empty() && bracket == b'{';
+        let column = if is_whole_key { ROOT } else { self.target() };
         let open = match (&self.columns[column].shape, bracket) {
             (Shape::Struct(_), b'{') => Open::Struct { column, next: 0 },
             (Shape::Map { keys, values, .. }, b'{') => Open::Map { column, keys: *keys, values: *values },
@@ -326,7 +478,17 @@ impl Rows {
     fn end(&mut self, bracket: u8) {
         match self.open.pop() {
             None => {}
-            Some(Open::Struct { column, .. }) => self.end_struct(column),
+            Some(Open::Struct { column: ROOT, .. }) if self.is_in_key => {}
+            Some(Open::Struct { column, next }) => {
+                if next == 0 && column == ROOT && self.ignores_case {
+                    self.columns[ROOT].remarks.add(Remark::NoMatch);
+                }
+                self.end_struct(column);
+            }
+            Some(Open::List { column, items }) if self.is_debezium && self.lists_placeholder(column, items) => {
+                self.truncate(column, self.columns[column].is_valid.len());
+                self.unavailable(column);
+            }
             Some(Open::List { column, items: child } | Open::Map { column, keys: child, .. }) => {
                 let end = self.columns[child].is_valid.len() as i32;
                 let Column { is_valid, shape, .. } = &mut self.columns[column];
@@ -337,30 +499,50 @@ impl Rows {
             }
             Some(Open::Text { column, depth }) => {
                 self.text.push(bracket);
-                match &mut self.columns[column] {
-                    _ if depth > 0 => self.open.push(Open::Text { column, depth: depth - 1 }),
-                    Column {
-                        kind: Type::Text | Type::Json | Type::Struct(_),
-                        shape: Shape::Plain(cells),
-                        is_valid,
-                        ..
-                    } => {
-                        is_valid.push(cells.push(&Type::Text, Scalar::Bytes(&self.text)).is_some());
-                    }
-                    _ => self.mismatch(column),
+                match depth {
+                    0 => self.end_text(column),
+                    _ => self.open.push(Open::Text { column, depth: depth - 1 }),
                 }
             }
         }
     }
 
-    /// Protobuf renames fields freely, so its numbers decide. Other formats go by name, then by alias.
+    fn end_text(&mut self, at: usize) {
+        if let Some(number) = self.logical(at).convert_object(&self.text, &self.columns[at].kind) {
+            return self.put(at, number);
+        }
+        if self.holds_placeholder(&self.text) {
+            return self.unavailable(at);
+        }
+        let Column { kind, shape, is_valid, remarks, .. } = &mut self.columns[at];
+        match (kind, shape) {
+            (Type::Text | Type::Json | Type::Struct(_), Shape::Plain(cells)) => {
+                is_valid.push(cells.push(&Type::Text, Scalar::Bytes(&self.text), remarks).is_some());
+            }
+            _ => self.mismatch(at),
+        }
+    }
+
+    fn holds_placeholder(&self, json: &[u8]) -> bool {
+        self.is_debezium && memchr::memmem::find(json, PLACEHOLDER.as_bytes()).is_some()
+    }
+
+    /// True if the open list holds the bytes of Debezium's placeholder.
+    fn lists_placeholder(&self, list: usize, items: usize) -> bool {
+        match (&self.columns[list].shape, &self.columns[items].shape) {
+            (Shape::List { ends, .. }, Shape::Plain(cells)) => cells.spells(ends[ends.len() - 1] as usize, PLACEHOLDER),
+            _ => false,
+        }
+    }
+
+    /// The member that a key names. Without a writer's schema, the name counts first, then an alias or another case.
     #[inline]
-    fn find(&self, at: usize, next: usize, name: &str, number: Option<u32>) -> Option<usize> {
+    fn find(&self, at: usize, next: usize, name: &str) -> Option<usize> {
+        if let Some(names) = self.resolution.as_ref().map(|it| &it.names[at]).filter(|names| !names.is_empty()) {
+            return (next..names.len()).chain(0..next).find(|index| names[*index].as_deref() == Some(name));
+        }
         let members = self.members(at);
-        let is_named = |Member { field, .. }: &Member| match (field.number, number) {
-            (Some(own), Some(number)) => own == number,
-            _ => field.name == name,
-        };
+        let is_named = |member: &Member| member.field.name == name;
         if members.get(next).is_some_and(is_named) {
             return Some(next);
         }
@@ -380,18 +562,7 @@ impl Visitor for Rows {
             return write_json(&mut self.text, value);
         }
         let at = self.target();
-        let Column { kind, is_valid, shape, .. } = &mut self.columns[at];
-        if matches!(value, Scalar::Null) {
-            self.push_null(at);
-        } else if let Shape::Plain(cells) = shape
-            && cells.push(kind, value).is_some()
-        {
-            is_valid.push(true);
-        } else {
-            self.text.clear();
-            write_json(&mut self.text, value);
-            self.mismatch(at);
-        }
+        if self.converts { self.convert(at, value) } else { self.put(at, value) }
     }
 
     fn begin_list(&mut self) {
@@ -413,23 +584,31 @@ impl Visitor for Rows {
     }
 
     #[inline]
-    fn field(&mut self, name: &str, number: Option<u32>) -> bool {
+    fn field(&mut self, name: &str, _: Option<u32>) -> bool {
         match self.open.last().copied() {
             Some(Open::Struct { column, next }) => {
-                let Some(found) = self.find(column, next, name, number) else { return false };
+                let Some(found) = self.find(column, next, name) else {
+                    if self.is_sampled && !self.is_in_key {
+                        let quoted = || name.chars().take(QUOTED_CHARS_MAX).collect();
+                        self.columns[column].remarks.unsampled.get_or_insert_with(quoted);
+                    }
+                    return false;
+                };
                 let innermost = self.open.len() - 1;
                 self.open[innermost] = Open::Struct { column, next: found + 1 };
                 let Some(child) = self.members(column)[found].column else { return false };
-                // The last of two equal keys counts.
+                // The last of two equal keys counts, but only a field's own name replaces a value.
                 let count = self.columns[column].is_valid.len();
                 if self.columns[child].is_valid.len() > count {
+                    if self.is_in_key || self.members(column)[found].field.name != name {
+                        return false;
+                    }
                     self.truncate(child, count);
                 }
                 self.keyed = child;
             }
             Some(Open::Map { keys, values, .. }) => {
-                self.keyed = keys;
-                self.scalar(Scalar::Text(name));
+                self.put(keys, Scalar::Text(name));
                 self.keyed = values;
             }
             Some(Open::Text { .. }) => {
