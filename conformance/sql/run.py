@@ -10,6 +10,7 @@ import sys
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+import cdc
 import clients
 import flink
 import jobs
@@ -17,18 +18,21 @@ import limits
 import queries
 import rights
 import served
+import sources
 import tables
 import workers
 from case import selected
 from runner import read_arguments, run_or_list
 
 MODULES = [
+    cdc,
     clients,
     flink,
     jobs,
     limits,
     queries,
     rights,
+    sources,
     tables,
     workers,
 ]
