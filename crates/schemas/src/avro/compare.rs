@@ -4,7 +4,7 @@
 //! Owns: the rules, and the codes that Java's library gives to their breaches.
 //! Must not know: compatibility levels.
 //!
-//! As in Confluent's registry, logical types and namespaces do not count.
+//! As in Confluent's registry, logical types and namespaces do not count. Unlike there, no alias may lose a field.
 
 use super::{Avro, Field, Name, Node};
 use crate::findings::Findings;
@@ -103,17 +103,29 @@ impl Sides<'_> {
     }
 
     fn fields(self, reader: &[Field], writer: &[Field], findings: &mut Findings) {
-        if !findings.proceed(8 * writer.len()) {
+        let alias_count: usize = writer.iter().map(|field| field.aliases.len()).sum();
+        if !findings.proceed(8 * (reader.len() + writer.len() + alias_count)) {
             return;
         }
         let written: BTreeMap<_, _> = writer.iter().map(|field| (&field.name, field.node)).collect();
+        let read: BTreeSet<_> = reader.iter().map(|field| &field.name).collect();
+        let unread = writer.iter().filter(|field| !read.contains(&field.name));
+        let former_names: BTreeSet<_> = unread.flat_map(|field| &field.aliases).collect();
         for field in reader {
             if !findings.proceed(8 * (1 + field.aliases.len())) {
                 return;
             }
-            let source = [&field.name].into_iter().chain(&field.aliases).find_map(|name| written.get(name));
-            findings.at(&field.name, |inner| match source {
-                Some(source) => self.compare(field.node, *source, inner),
+            let mut sources =
+                [&field.name].into_iter().chain(&field.aliases).filter_map(|it| written.get_key_value(it));
+            findings.at(&field.name, |inner| match sources.next() {
+                Some((first, _)) if sources.any(|(other, _)| other != first && !read.contains(other)) => {
+                    inner.report("FIELDS_MERGED", "the aliases give this field several fields of the writer");
+                }
+                Some((_, source)) => self.compare(field.node, *source, inner),
+                // Avro's libraries follow only the reader's aliases.
+                None if field.default.is_some() && former_names.contains(&field.name) => {
+                    inner.report("FIELD_RENAMED", "the writer has renamed this field, so the reader gets its default");
+                }
                 None if field.default.is_some() => {}
                 None => inner.report(
                     "READER_FIELD_MISSING_DEFAULT_VALUE",

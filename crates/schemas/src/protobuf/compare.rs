@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Whether one Protobuf schema reads the data of another, as Confluent's registry decides.
+//! Whether one Protobuf schema reads the data of another: Confluent's rules, and that no field is lost.
 //!
 //! Owns: the rules, and Confluent's codes for their breaches.
 //! Must not know: compatibility levels.
@@ -10,7 +10,7 @@ use super::Protobuf;
 use super::print::type_name;
 use crate::findings::Findings;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) fn compare(reader: &Protobuf, writer: &Protobuf, findings: &mut Findings) {
     let reader = &reader.file;
@@ -46,7 +46,7 @@ pub(crate) fn compare(reader: &Protobuf, writer: &Protobuf, findings: &mut Findi
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<(MessageDescriptor, MessageDescriptor)>,
-    seen: std::collections::BTreeSet<[String; 2]>,
+    seen: BTreeSet<[String; 2]>,
 }
 
 impl Queue {
@@ -68,18 +68,30 @@ fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
 }
 
 fn message(reader: &MessageDescriptor, writer: &MessageDescriptor, queue: &mut Queue, findings: &mut Findings) {
-    let oneof_names: std::collections::BTreeSet<_> =
-        reader.fields().filter_map(|field| Some(oneof(&field)?.name().to_owned())).collect();
+    // A oneof of the writer lives on under its name, or in the oneof that holds one of its fields.
+    let is_in_oneof = |written: &FieldDescriptor| reader.get_field(written.number()).as_ref().and_then(oneof).is_some();
+    let oneof_name = |field: FieldDescriptor| Some(oneof(&field)?.name().to_owned());
+    let oneof_names: BTreeSet<_> = reader.fields().filter_map(oneof_name).collect();
+    let continued: BTreeSet<_> = writer.fields().filter(is_in_oneof).filter_map(oneof_name).collect();
     for written in writer.fields() {
         let reading = reader.get_field(written.number());
         findings.at(written.name(), |inner| {
-            if let Some(former) = oneof(&written).filter(|former| oneof_names.contains(former.name()))
-                && reading.as_ref().and_then(oneof).is_none_or(|current| current.name() != former.name())
+            if let Some(former) = oneof(&written)
+                && (reading.is_none() && continued.contains(former.name())
+                    || oneof_names.contains(former.name())
+                        && reading.as_ref().and_then(oneof).is_none_or(|current| current.name() != former.name()))
             {
                 inner.report(
                     "ONEOF_FIELD_REMOVED",
                     format_args!("the reader's oneof {} lacks this field", former.name()),
                 );
+            }
+            // A field may pass its name to a new field, if the field itself stays under another name.
+            if let Some(number) = reader.get_field_by_name(written.name()).map(|namesake| namesake.number())
+                && number != written.number()
+                && (reading.is_none() || writer.get_field(number).is_some())
+            {
+                inner.report("FIELD_NUMBER_CHANGED", format_args!("the reader expects this field as number {number}"));
             }
             if written.is_required() && reading.is_none() {
                 inner.report("REQUIRED_FIELD_REMOVED", "the reader lacks this required field of the writer");
@@ -94,10 +106,12 @@ fn message(reader: &MessageDescriptor, writer: &MessageDescriptor, queue: &mut Q
     }
     for group in reader.oneofs() {
         let written: Vec<_> = group.fields().filter_map(|field| writer.get_field(field.number())).collect();
-        let moved_count = written.iter().filter(|field| oneof(field).is_none()).count();
-        let code = match moved_count {
-            2.. => "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
-            1 if written.len() > 1 => "FIELD_MOVED_TO_EXISTING_ONEOF",
+        // Fields exclude each other only if they share one oneof of the writer, whatever its name.
+        let formers: BTreeSet<_> = written.iter().filter_map(oneof).map(|it| it.name().to_owned()).collect();
+        let single_count = written.iter().filter(|field| oneof(field).is_none()).count();
+        let code = match single_count + formers.len() {
+            2.. if single_count > 1 => "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
+            2.. => "FIELD_MOVED_TO_EXISTING_ONEOF",
             _ => continue,
         };
         findings
@@ -118,6 +132,8 @@ fn field(reader: &FieldDescriptor, writer: &FieldDescriptor, queue: &mut Queue, 
             let is_number = |field: &FieldDescriptor| !matches!(family(&field.kind()), "message" | "bytes");
             if reader.is_list() != writer.is_list() && is_number(reader) && is_number(writer) {
                 findings.report("FIELD_NUMERIC_LABEL_CHANGED", "this numeric field is repeated on one side only");
+            } else if writer.is_list() && !reader.is_list() {
+                findings.report("FIELD_LABEL_CHANGED", "the reader keeps only one of this field's repeated values");
             }
         }
         _ => findings.report("FIELD_KIND_CHANGED", "this field is a map or a group on one side only"),

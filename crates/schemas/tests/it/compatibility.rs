@@ -70,6 +70,10 @@ fn avro_follows_schema_resolution() {
         ([{name:a,type:int},{name:b,type:int}]) => ([{name:b,type:int},{name:a,type:int}]) | ok | ok;;
         ([{name:a,type:int}]) => ([{name:b,type:int,aliases:[a]}]) | ok | READER_FIELD_MISSING_DEFAULT_VALUE;;
         ([{name:a,type:int,default:1}]) => ([{name:a,type:string,default:x}]) | TYPE_MISMATCH | TYPE_MISMATCH;;
+        ([{name:a,type:int,default:1}]) => ([{name:b,type:int,aliases:[a]}]) | ok | FIELD_RENAMED;;
+        ([{name:a,type:int},{name:b,type:int}]) => ([{name:b,type:int,aliases:[a]}])
+            | FIELDS_MERGED | READER_FIELD_MISSING_DEFAULT_VALUE;;
+        ([{name:a,type:int}]) => ([{name:a,type:int},{name:b,type:int,aliases:[a]}]) | ok | ok;;
         ([]) => ([],namespace:other) | ok | ok;;
         ([]) => {type:record,name:S,fields:[]} | NAME_MISMATCH | NAME_MISMATCH;;
         ([]) => {type:record,name:S,aliases:[R],fields:[]} | ok | NAME_MISMATCH;;
@@ -80,18 +84,18 @@ fn avro_follows_schema_resolution() {
 }
 
 #[test]
-fn protobuf_follows_confluents_rules() {
+fn protobuf_follows_confluents_rules_and_loses_no_field() {
     let table = "
         int32 a = 1; => int32 a = 1; string b = 2; | ok | ok;;
         int32 a = 1; => int32 renamed = 1; | ok | ok;;
-        int32 a = 1; => int32 a = 2; | ok | ok;;
+        int32 a = 1; => int32 a = 2; | FIELD_NUMBER_CHANGED | FIELD_NUMBER_CHANGED;;
         int32 a = 1; => uint64 a = 1; | ok | ok;;
         bool a = 1; => E a = 1; enum E { X = 0; } | ok | ok;;
         enum E { X = 0; Y = 1; } => enum E { Z = 0; } | ok | ok;;
         sint32 a = 1; => sint64 a = 1; | ok | ok;;
         fixed32 a = 1; => sfixed32 a = 1; | ok | ok;;
-        string a = 1; => repeated bytes a = 1; | ok | ok;;
-        M a = 1; => repeated M a = 1; | ok | ok;;
+        string a = 1; => repeated bytes a = 1; | ok | FIELD_LABEL_CHANGED;;
+        M a = 1; => repeated M a = 1; | ok | FIELD_LABEL_CHANGED;;
         int32 a = 1; => optional int32 a = 1; | ok | ok;;
         int32 a = 1; => sint32 a = 1; | FIELD_SCALAR_KIND_CHANGED | FIELD_SCALAR_KIND_CHANGED;;
         float a = 1; => double a = 1; | FIELD_SCALAR_KIND_CHANGED | FIELD_SCALAR_KIND_CHANGED;;
@@ -111,6 +115,11 @@ fn protobuf_follows_confluents_rules() {
         oneof o { bool a = 1; } => oneof p { M a = 1; } | FIELD_KIND_CHANGED | FIELD_KIND_CHANGED;;
         bool a = 1; => oneof o { bool a = 1; bool b = 2; } | ok | ok;;
         bool a = 1; bool b = 2; => oneof o { bool a = 1; bool b = 2; } | MULTIPLE_FIELDS_MOVED_TO_ONEOF | ok;;
+        oneof x { int32 a = 1; } oneof y { int32 b = 2; } => oneof y { int32 a = 1; int32 b = 2; }
+            | FIELD_MOVED_TO_EXISTING_ONEOF | ONEOF_FIELD_REMOVED;;
+        oneof x { bool a = 1; bool b = 2; } => oneof y { bool a = 1; } | ONEOF_FIELD_REMOVED | ok;;
+        bool a = 1; bool b = 2; => bool b = 1; bool a = 2; | FIELD_NUMBER_CHANGED | FIELD_NUMBER_CHANGED;;
+        bool a = 1; => bool old = 1; string a = 2; | ok | FIELD_NUMBER_CHANGED;;
         bool a = 1; oneof o { bool b = 2; } => oneof o { bool a = 1; bool b = 2; }
             | FIELD_MOVED_TO_EXISTING_ONEOF | ONEOF_FIELD_REMOVED;;";
     check(Format::Protobuf, table, |body| format!("syntax = 'proto3'; message M {{ {body} }}"));

@@ -4,7 +4,7 @@
 //! A list of random bytes makes all choices of a generator, so a few changed bytes give a related schema.
 //! `PROPTEST_CASES` prolongs the run.
 
-use crate::{avro, json, long, parse, protobuf, verdict};
+use crate::{avro, delimited, json, long, parse, protobuf, verdict};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use proptest::collection::vec;
@@ -131,6 +131,22 @@ fn avro_value(choices: &mut Choices, schema: &Value) -> Vec<u8> {
     }
 }
 
+/// A message with a text for each of `NAMES`, and a value that fills all that it can. Each text names its field.
+fn protobuf_message(choices: &mut Choices) -> (String, Vec<u8>) {
+    let mut numbers = vec![1, 2, 3, 4];
+    let mut groups = std::collections::BTreeMap::<_, String>::new();
+    let mut body = Vec::new();
+    for name in NAMES {
+        let number = numbers.remove(choices.pick(&[0, 0, 0, 0, 1]));
+        let (oneof, label) = choices.pick(&[("", "optional"), ("", "repeated"), ("x", ""), ("y", ""), ("z", "")]);
+        groups.entry(oneof).or_default().push_str(&format!("{label} string {name} = {number};"));
+        body.extend([1, 2].into_iter().flat_map(|item| delimited(number, format!("{name}{item}"))));
+    }
+    let group =
+        |(oneof, fields): (&str, String)| if oneof.is_empty() { fields } else { format!("oneof {oneof} {{{fields}}}") };
+    (format!("syntax = 'proto3'; message M {{ {} }}", groups.into_iter().map(group).collect::<String>()), body)
+}
+
 /// Each sample's schema, and a valid value.
 static SAMPLES: LazyLock<[(Schema, Vec<u8>); 4]> = LazyLock::new(|| {
     [
@@ -193,6 +209,20 @@ proptest! {
             prop_assert_eq!(verdict(&writer, &body), "valid");
             let resolved = decoder.read_value(&mut &body[..]).unwrap().resolve(&library[0]);
             prop_assert!(!is_compatible || resolved.is_ok(), "{:?} from {} to {}", resolved, texts[1], texts[0]);
+        }
+    }
+
+    #[test]
+    fn a_compatible_protobuf_reader_loses_no_field(tape in vec(any::<u8>(), 6), changes in changes()) {
+        let [(new, _), (old, body)] =
+            [changed(&tape, &changes), tape].map(|tape| protobuf_message(&mut Choices(tape.iter())));
+        let [reader, writer] = [&new, &old].map(|text| parse(Format::Protobuf, text));
+        if reader.incompatibilities(&writer).is_empty() {
+            let [read, written] = [reader, writer].map(|schema| schema.to_json(Payload::Bare(&body)).unwrap());
+            let items = |value: &Value| value.as_array().cloned().unwrap_or_else(|| vec![value.clone()]);
+            for (name, value) in written.as_object().unwrap() {
+                prop_assert!(items(&read[name]).ends_with(&items(value)), "{} from {} to {}", name, old, new);
+            }
         }
     }
 
