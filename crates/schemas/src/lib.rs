@@ -101,6 +101,20 @@ impl Schema {
         }
     }
 
+    /// Encodes a JSON text as a value of this schema, without an id. Times are RFC 3339, and bytes are base64.
+    ///
+    /// # Errors
+    /// The value does not fit the schema, or the schema is Protobuf's.
+    pub fn encode_json(&self, json: &str) -> Result<Vec<u8>, String> {
+        let body = match &self.compiled {
+            Compiled::Avro(avro) => avro.encode_json(json)?,
+            Compiled::Json(_) => json.as_bytes().to_vec(),
+            Compiled::Protobuf(_) => return Err("only Avro and JSON can be written, and not Protobuf".to_owned()),
+        };
+        self.validate(Payload::Bare(&body)).map_err(|why| why.to_string())?;
+        Ok(body)
+    }
+
     /// An estimate of the memory that the compiled schema holds.
     pub fn memory_bytes(&self) -> usize {
         let compiled_bytes = match &self.compiled {

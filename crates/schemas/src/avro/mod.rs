@@ -7,6 +7,7 @@
 mod compare;
 mod parse;
 mod read;
+mod write;
 
 pub(crate) use compare::compare;
 pub(crate) use parse::{KEYWORDS, parse};
