@@ -32,7 +32,7 @@ const SCHEMA_PATHS: [&str; 2] = ["/v1/subjects", "/v1/schema"];
 /// The requests that walk through records.
 const SCAN_PATHS: [&str; 3] = ["/v1/search", "/v1/tail", "/console/messages"];
 /// The requests that mostly wait, for a SQL worker or for a password check.
-const WAITING_PATHS: [&str; 3] = ["/v1/sql/queries", "/v1/sql/logins", "/console/sql"];
+const WAITING_PATHS: [&str; 4] = ["/v1/sql/lookups", "/v1/sql/queries", "/v1/sql/logins", "/console/sql"];
 
 /// Facts that are fixed at startup.
 pub struct About {

@@ -222,13 +222,24 @@ async function runSql(form) {
     if (mine !== sqlRound) return form && askSql(form, 'cancel');
     outcome.ariaBusy = null;
     $('[value=fetch]', result)?.remove();
+    const box = old && $('.scroll', old);
+    const isAtEnd = !box || box.scrollTop + box.clientHeight >= box.scrollHeight - 4;
     if (old && form && $('#next', old)) {
       // The button stays in place, so it keeps the focus and a click in the making.
       $('.actor', old).replaceWith($('.actor', result));
+      all('input', form).forEach((input) => { $(`#next [name=${input.name}]`, old).value = input.value; });
+      $('[value=cancel]', old).firstChild.data = $('[value=cancel]', form).textContent;
+      $('.notices', old).append(...all('.notices p', result));
       if ($('tbody', old)) $('tbody', old).append(...all('tbody tr', result)); else old.append(...all('.scroll', result));
     } else {
       if (old) $('tbody', result)?.prepend(...all('tbody tr', old));
+      if (old) $('.notices', result)?.prepend(...all('.notices p', old));
       outcome.replaceChildren(result);
+    }
+    if (result.dataset.rowsMax) {
+      // A subscription keeps its newest rows, and follows them unless the reader has scrolled back.
+      [...all('tbody tr', outcome)].slice(0, -result.dataset.rowsMax).forEach((row) => row.remove());
+      if (isAtEnd) $('.scroll', outcome)?.scrollTo({ top: $('.scroll', outcome).scrollHeight });
     }
   }
 }
@@ -245,7 +256,10 @@ on('keydown', '#editor', (form, event) => {
 on('submit', '#next', async (form, event) => {
   event.preventDefault();
   const mine = ++sqlRound, result = await askSql(form, 'cancel');
-  if (mine === sqlRound) $('#outcome').replaceChildren(result);
+  if (mine !== sqlRound) return;
+  // A stopped subscription keeps its rows.
+  if (result.dataset.rowsMax) $('#result header').replaceWith($('header', result));
+  else $('#outcome').replaceChildren(result);
 });
 
 on('click', 'a[data-statement]', (link, event) => {

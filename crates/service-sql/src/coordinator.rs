@@ -80,6 +80,17 @@ impl SqlJobs {
                 )?);
                 Answer::Done
             }
+            Request::Replace { name, replaced_id, id, keeps_state, fixed } => {
+                let key = Key { namespace, name: Name::statement(&name) };
+                let replaced = self.store.entries.get(&key).map(|entry| &entry.control);
+                let replaced = replaced.filter(|control| control.id == replaced_id).ok_or(Refusal::Changed)?;
+                let state_id = keeps_state.then(|| replaced.state_id.unwrap_or(replaced_id));
+                // The new statement may mend a failure, but only a user ends a user's pause.
+                let halt = replaced.halt.filter(|halt| *halt == Halt::Paused);
+                let control = JobControl { id, state_id, halt, ..JobControl::default() };
+                pairs.extend([self.admit(&key, &fixed, call.capacity)?, key.control(&control)]);
+                Answer::Done
+            }
             Request::Control { name, id, verb } => {
                 pairs.extend(self.control(&Key { namespace, name }, id, verb)?);
                 Answer::Done
@@ -102,6 +113,11 @@ impl SqlJobs {
         if self.store.entries.contains_key(key) {
             return Err(Refusal::Exists);
         }
+        Ok([self.admit(key, fixed, capacity)?, key.control(&JobControl { id, ..JobControl::default() })])
+    }
+
+    /// Returns the pair of a fixed part that fits beside the other objects.
+    fn admit(&self, key: &Key, fixed: &Fixed, capacity: &Capacity) -> Result<KvPair, Refusal> {
         if let Some(new) = written(key, &fixed.definition) {
             for other in self.store.within(key.namespace).filter_map(|(key, it)| written(key, &it.fixed.definition)) {
                 for ([state, ..], [_, records @ ..]) in [(&new, &other), (&other, &new)] {
@@ -114,9 +130,11 @@ impl SqlJobs {
         let pair = key.fix(fixed);
         let bound = Bound { setting: "SQL objects", bytes_max: STORE_BYTES_MAX, used_bytes: self.store.bytes };
         let bytes = store::memory_bytes(&pair.key, pair.value.as_deref().unwrap_or_default());
+        let own = self.store.entries.get(key).filter(|replaced| replaced.fixed.owner == fixed.owner);
+        let bytes = bytes.saturating_sub(own.map_or(0, |replaced| replaced.bytes));
         let capacity = capacity.within(bound).check(format_args!("SQL object {}", key.name.text), bytes);
         capacity.map_err(|full| Refusal::Full(full.to_string()))?;
-        Ok([pair, key.control(&JobControl { id, ..JobControl::default() })])
+        Ok(pair)
     }
 
     fn control(&mut self, key: &Key, id: u64, verb: Verb) -> Result<Vec<KvPair>, Refusal> {
@@ -159,6 +177,7 @@ impl SqlJobs {
             let object = Object {
                 name: key.name.text.clone(),
                 id: control.id,
+                state_id: control.state_id,
                 owner: fixed.owner.name.clone(),
                 created_at_ms: fixed.created_at_ms,
                 definition: Definition { kind: *kind, statement, topic: topic.clone(), inputs: inputs.clone(), plan },
@@ -326,7 +345,7 @@ impl StateStore for SqlJobs {
         if !is_restored && self.create(&key, id, &fixed, &Capacity::default()).is_err() {
             return Err(format!("its name or its topics are taken, or this site is full. {}", definition.statement));
         }
-        let halt = (definition.kind != Kind::Source).then_some(Halt::Paused);
+        let halt = definition.kind.is_job().then_some(Halt::Paused);
         let reason = halt.map(|_| "restored from the orphans without its state; resuming it is a replay".to_owned());
         Ok(vec![key.fix(&fixed), key.control(&JobControl { id, halt, reason, ..JobControl::default() })])
     }

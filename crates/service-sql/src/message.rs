@@ -62,7 +62,7 @@ pub struct Owner {
     pub mark: String,
 }
 
-/// The part of an object that never changes.
+/// The part of an object that only a replacement changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fixed {
     pub owner: Owner,
@@ -155,6 +155,14 @@ pub enum Request {
         id: u64,
         fixed: Fixed,
     },
+    /// Gives the object with the id `replaced_id` a new fixed part, for which the caller pays. Needs format 5.
+    Replace {
+        name: String,
+        replaced_id: u64,
+        id: u64,
+        keeps_state: bool,
+        fixed: Fixed,
+    },
     /// Acts on the object only while the object has this id.
     #[serde(rename = "Steer")]
     Control {
@@ -173,7 +181,7 @@ impl Request {
         let class = match self {
             Request::List | Request::Jobs | Request::Get(_) | Request::Workers => REQUEST,
             Request::Heartbeat(_) => HEARTBEAT,
-            Request::Create { .. } | Request::Control { .. } | Request::Purge => CHANGE,
+            Request::Create { .. } | Request::Replace { .. } | Request::Control { .. } | Request::Purge => CHANGE,
         };
         [&[class][..], &json(self)].concat().into()
     }

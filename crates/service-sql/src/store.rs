@@ -33,6 +33,9 @@ pub(crate) struct Key {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobControl {
     pub id: u64,
+    /// The id of the state, if the job continues a replaced job. Needs format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_id: Option<u64>,
     pub halt: Option<Halt>,
     /// The cause of a failure, or of the last restart.
     pub reason: Option<String>,
@@ -71,7 +74,7 @@ pub(crate) struct Entry {
     pub fixed: Fixed,
     pub control: JobControl,
     pub run: Run,
-    bytes: u64,
+    pub bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +98,7 @@ impl Owner {
 
 impl Entry {
     pub fn is_job(&self) -> bool {
-        self.fixed.definition.kind != Kind::Source
+        self.fixed.definition.kind.is_job()
     }
 }
 
@@ -154,14 +157,15 @@ impl Store {
     pub fn apply(&mut self, pair: &KvPair) {
         match (Key::decode(&pair.key), &pair.value) {
             (Some((FIXED, key)), value) => {
-                self.bytes -= self.entries.remove(&key).map_or(0, |before| before.bytes);
+                let before = self.entries.remove(&key);
+                self.bytes -= before.as_ref().map_or(0, |before| before.bytes);
                 if let Some(value) = value
                     && let Ok(fixed) = serde_json::from_slice(value)
                 {
                     let bytes = memory_bytes(&pair.key, value);
                     self.bytes += bytes;
-                    self.entries
-                        .insert(key, Entry { fixed, control: JobControl::default(), run: Run::default(), bytes });
+                    let control = before.map(|before| before.control).unwrap_or_default();
+                    self.entries.insert(key, Entry { fixed, control, run: Run::default(), bytes });
                 }
             }
             (Some((CONTROL, key)), Some(value)) => {
@@ -181,7 +185,7 @@ impl Store {
         let Some(Entry { fixed, .. }) = self.entries.get(&key) else { return Vec::new() };
         let names = match fixed.definition.kind {
             Kind::Sink | Kind::View => [errors_topic(&key.name.text), state_topic(&key.name.text)],
-            Kind::Source | Kind::Table => return Vec::new(),
+            Kind::Source | Kind::Table | Kind::PlainView => return Vec::new(),
         };
         let copy =
             |name: &str, input: &str| CopyOf { namespace: key.namespace, name: name.into(), source: input.into() };

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// A worker sends a heartbeat this often, and at once after a job has ended.
 pub const HEARTBEAT_MS: u64 = 1000;
 
-/// The kind of a stored statement. Every kind but a source is a job.
+/// The kind of a stored statement. Every kind but a source and a plain view is a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "SqlKind")]
@@ -24,6 +24,18 @@ pub enum Kind {
     View,
     /// Keeps a topic as an Iceberg table. The name is the topic's, and a source or sink may have the same name.
     Table,
+    /// Names a query, which runs with the rights of each reader. Needs format 5.
+    PlainView,
+}
+
+impl Kind {
+    /// True if a worker runs objects of this kind.
+    pub fn is_job(self) -> bool {
+        match self {
+            Kind::Sink | Kind::View | Kind::Table => true,
+            Kind::Source | Kind::PlainView => false,
+        }
+    }
 }
 
 /// The fixed part of a source or a job.
@@ -34,14 +46,29 @@ pub struct Definition {
     pub kind: Kind,
     /// The statement as its author wrote it. A table has none.
     pub statement: String,
-    /// The topic that a source declares, that a sink or view writes, or that a table keeps.
+    /// The topic that a source declares, that a sink or view writes, or that a table keeps. A plain view's own name.
     pub topic: String,
-    /// The topics that a job reads.
+    /// The topics that a job reads, or the names in a plain view's `FROM`.
     pub inputs: Vec<String>,
     /// The worker's own notes, such as the columns at the time of the statement. A list leaves them out.
     /// The first line describes only `topic`, so every reader of that topic gets the first line.
     #[serde(default)]
     pub plan: String,
+}
+
+/// The new definition of a sink or a view.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "SqlReplacement")]
+pub struct Replacement {
+    /// The id of the object with which the worker has compared the definition. With an id, no other object is replaced.
+    pub id: Option<u64>,
+    /// Has the kind of the replaced object.
+    pub definition: Definition,
+    /// The job continues with the state and the offsets of the replaced job.
+    pub keeps_state: bool,
+    /// The output keeps its key, and each column with its type. Otherwise no other object may depend on this one.
+    pub keeps_columns: bool,
 }
 
 /// A source or a job.
@@ -50,15 +77,18 @@ pub struct Definition {
 pub struct Object {
     /// The name, unique in the namespace.
     pub name: String,
-    /// Differs from the id of every earlier object, and changes with a replay. State of another id is discarded.
+    /// Differs from the id of every earlier object, and changes with a replay or a replacement.
     pub id: u64,
+    /// The id of the job's state, if the job continues a replaced job. Otherwise `id`. Any other state is discarded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_id: Option<u64>,
     /// The user with whose rights and quotas a job runs.
     pub owner: String,
     /// Milliseconds since 1970.
     pub created_at_ms: i64,
     /// The fixed part.
     pub definition: Definition,
-    /// A source has no state.
+    /// Only a job has a state.
     pub state: Option<State>,
     /// The cause of a pause, or of the last restart.
     pub reason: Option<String>,

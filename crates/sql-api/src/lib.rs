@@ -7,10 +7,12 @@
 //! | module | travels |
 //! |---|---|
 //! | [`worker`] | on the standard input of the broker's own worker, and to `/v1/sql/logins` and `/v1/sql/token` |
-//! | [`query`] | on the Unix socket of the broker's own worker |
+//! | [`query`] | on the Unix socket of the broker's own worker, and to `/v1/sql/inserts` |
 //! | [`job`] | to `/v1/sql/objects`, `/v1/sql/workers` and `/v1/topics/{topic}/table` |
+//! | [`lookup`] | to `/v1/sql/lookups` |
 
 pub mod job;
+pub mod lookup;
 pub mod query;
 pub mod worker;
 

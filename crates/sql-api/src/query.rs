@@ -22,6 +22,10 @@ pub struct Request {
 pub enum Event {
     /// Comes once, before any row. A statement without a result has none.
     Columns(Vec<Column>),
+    /// The statement is a subscription, so no row should wait for further rows. Comes before the columns.
+    Subscribed,
+    /// A remark for the user, such as that a record was skipped.
+    Notice(String),
     /// Numbers and booleans are JSON's own, lists and structs nest, and times are RFC 3339. Other values are texts.
     Rows(Vec<Vec<serde_json::Value>>),
     /// Comes about twice a second.
@@ -29,6 +33,15 @@ pub enum Event {
     /// PostgreSQL's command tag, such as `SELECT 3` or `CREATE SINK`.
     Done(String),
     Failed(Failure),
+}
+
+/// Announces an `INSERT`, whose records then travel over Kafka's protocol.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "SqlInsert")]
+pub struct Insert {
+    /// The topic that gets the rows.
+    pub topic: String,
 }
 
 /// A column of a result.

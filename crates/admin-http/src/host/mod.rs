@@ -10,6 +10,7 @@ pub mod dialects;
 mod encryption;
 pub mod history;
 pub mod jobs;
+mod lookups;
 mod nodes;
 mod placement;
 mod queries;
@@ -26,6 +27,7 @@ use kernel::auth::Principal;
 use kernel::auth::entries::{Namespace, UserDefinition};
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx};
+use lookups::WaitingLookups;
 use model::layout::Layout;
 use model::{ConnectionId, NamespaceId, NodeId, Now, ShardId};
 use node::Node;
@@ -37,7 +39,7 @@ use node::shards::client::{NoReply, ShardClient};
 use ops::admin::claims::{self as sql, Basis, Claim, Grantee};
 use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, KeyDialect, LogDialect, MessageDialect, QueueDialect};
-use ops::admin::host::{Compiled, Host, Link, Lock, Pending, Queries};
+use ops::admin::host::{Compiled, Host, Link, Lock, Lookups, Pending, Queries};
 use ops::admin::labels::Label;
 use ops::admin::limits::Reading;
 use ops::admin::settings::{NodeSettings, Texts};
@@ -66,6 +68,7 @@ pub struct NodeHost {
     dialects: Dialects,
     outlet: NodeOutlet,
     queries: OpenQueries,
+    lookups: WaitingLookups,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
     pub(crate) jobs_are_due: Arc<tokio::sync::Notify>,
@@ -84,6 +87,7 @@ impl NodeHost {
             dialects,
             outlet,
             queries,
+            lookups: WaitingLookups::default(),
             policies_lock: Mutex::new(()),
             registry_lock: Mutex::new(()),
             jobs_are_due: Arc::default(),
@@ -185,6 +189,10 @@ impl Host for NodeHost {
             let login = authentication::verify_quietly(&self.node, &attempt).await;
             login.map(grantee).map_err(|failure| AdminError::invalid(format!("the token is refused: {failure}")))
         })
+    }
+
+    fn lookups(&self) -> &dyn Lookups {
+        &self.lookups
     }
 
     fn queries(&self) -> &dyn Queries {

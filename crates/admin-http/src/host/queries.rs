@@ -60,6 +60,7 @@ struct Stream {
     charge: Charge,
     columns: Option<Vec<Column>>,
     progress: Progress,
+    is_subscribed: bool,
     next_page: u64,
     fetched_at: Instant,
 }
@@ -104,6 +105,7 @@ impl Queries for OpenQueries {
                 charge: memory.charge(),
                 columns: None,
                 progress: Progress::default(),
+                is_subscribed: false,
                 next_page: 0,
                 fetched_at: Instant::now(),
             };
@@ -226,6 +228,8 @@ impl Stream {
             let unreadable = |error| Failure::new("XX000", format!("the SQL worker's answer is unreadable: {error}"));
             match serde_json::from_slice::<Event>(&line).map_err(unreadable)? {
                 Event::Columns(columns) => self.columns = Some(columns),
+                Event::Subscribed => self.is_subscribed = true,
+                Event::Notice(text) => page.notices.push(text),
                 Event::Progress(progress) => self.progress = progress,
                 Event::Rows(rows) => page.rows.extend(rows),
                 Event::Done(tag) => {
@@ -235,6 +239,9 @@ impl Stream {
                 Event::Failed(failure) => return Err(failure),
             }
             page_bytes += line.len();
+            if self.is_subscribed && !page.rows.is_empty() && self.socket.buffer().is_empty() {
+                break;
+            }
         }
         Ok(())
     }
@@ -244,6 +251,7 @@ impl Stream {
         self.fetched_at = Instant::now();
         self.charge.resize(self.line.capacity());
         page.columns.clone_from(&self.columns);
+        page.subscribed = self.is_subscribed;
         page.progress = self.progress;
         page.next_page = (page.tag.is_none() && page.failure.is_none()).then_some(self.next_page);
     }

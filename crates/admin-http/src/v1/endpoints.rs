@@ -65,7 +65,9 @@ use ops::api::document;
 use ops::api::shapes::{Document, Identity, NodeAnswer};
 use ops::log_stores::LogStores;
 use ops::peers::{Peers, PeersChange};
-use sql_api::job::{Assignments, Definition, Heartbeat, Object};
+use sql_api::job::{Assignments, Definition, Heartbeat, Object, Replacement};
+use sql_api::lookup::{Locations, Lookup, Poll, Polled};
+use sql_api::query::Insert;
 use sql_api::worker::{Grant, Login};
 
 pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
@@ -533,6 +535,18 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Discards the state of a sink or a view, which then reads its inputs again.
     replay_sql_job: POST "/v1/sql/objects/{name}/replay", Connect, [NAMESPACE] -> Object =
         call.admin()?.control_sql_job(call.namespace(), &Name::statement(call.name()), JobAction::Replay).await;
+    /// Gives a sink or a view a new statement, which a SQL worker has compiled.
+    replace_sql_object: POST "/v1/sql/objects/{name}/replace", Connect, [NAMESPACE] (new: Replacement) -> Object =
+        call.admin()?.replace_sql_object(call.namespace(), call.name(), new).await;
+    /// Checks the right for an INSERT of a SQL session, and writes the audit line.
+    announce_sql_insert: POST "/v1/sql/inserts", Connect, [NAMESPACE] (insert: Insert) =
+        call.admin()?.announce_insert(call.namespace(), insert);
+    /// Finds the offsets of some keys of a materialized view.
+    look_up_sql_keys: POST "/v1/sql/lookups", Connect, [NAMESPACE] (lookup: Lookup) -> Locations =
+        call.admin()?.look_up_sql_keys(call.namespace(), lookup).await;
+    /// Takes a SQL worker's answers to lookups, and waits up to a second for the next lookups.
+    poll_sql_lookups: POST "/v1/sql/lookups/poll", Work, [] (poll: Poll) -> Polled =
+        call.admin()?.poll_sql_lookups(poll).await;
     /// Lists the workers that run SQL jobs.
     sql_workers: GET "/v1/sql/workers", Connect, [LIST] -> Page<SqlWorker> =
         call.admin()?.sql_workers(&call.query()?).await;

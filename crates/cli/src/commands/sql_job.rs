@@ -224,6 +224,7 @@ fn show(api: &Api, job: &Object) -> Result<(), CommandError> {
     ];
     match kind {
         Kind::Source => lines.push(("topic", definition.topic.clone())),
+        Kind::PlainView => lines.push(("inputs", definition.inputs.join(", "))),
         Kind::Sink | Kind::View => lines.extend([
             ("inputs", definition.inputs.join(", ")),
             ("output", definition.topic.clone()),

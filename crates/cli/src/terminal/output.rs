@@ -120,16 +120,26 @@ impl Table {
     }
 
     pub fn to_text(&self) -> String {
+        self.continue_text(&mut Vec::new())
+    }
+
+    /// Returns the rows below earlier rows of these `widths`, which can grow. Without widths, the heading comes first.
+    pub fn continue_text(&self, widths: &mut Vec<usize>) -> String {
+        let has_heading = !widths.is_empty();
         let heading: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
         let width = |at: usize| {
             let rows = self.rows.iter().chain(std::iter::once(&heading));
-            rows.filter_map(|row| row.get(at)).map(|cell| cell.width()).max().unwrap_or(0)
+            rows.filter_map(|row| row.get(at))
+                .map(|cell| cell.width())
+                .chain(widths.get(at).copied())
+                .max()
+                .unwrap_or(0)
         };
-        let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
+        *widths = (0..self.columns.len()).map(width).collect();
         let mut out = String::new();
-        for row in std::iter::once(&heading).chain(&self.rows) {
+        for row in std::iter::once(&heading).chain(&self.rows).skip(usize::from(has_heading)) {
             let mut line = String::new();
-            for ((cell, (_, is_number)), width) in row.iter().zip(&self.columns).zip(&widths) {
+            for ((cell, (_, is_number)), width) in row.iter().zip(&self.columns).zip(&*widths) {
                 let padding = " ".repeat(width - cell.width());
                 match is_number {
                     false => line.extend([cell, &padding, "  "]),

@@ -195,6 +195,7 @@ fn flow(view: &View, job: &Object) -> Markup {
 fn details(view: &View, job: &Object) -> Markup {
     let mut details = match job.definition.kind {
         Kind::Source => vec![(("Topic", "主题"), parts::object(view, "topic", &job.definition.topic))],
+        Kind::PlainView => vec![(("Inputs", "输入"), html! { (text::long(&job.definition.inputs.join(", "))) })],
         Kind::Sink | Kind::View => vec![
             (("Size of the state", "状态大小"), stat(job, |it| text::bytes(it.state_bytes))),
             (("Records read", "已读消息"), stat(job, |it| text::count(it.records_in))),
@@ -231,6 +232,7 @@ fn kind(job: &Object) -> Words {
         Kind::Source => ("Source", "源"),
         Kind::Sink => ("Sink", "输出流"),
         Kind::View => ("View", "物化视图"),
+        Kind::PlainView => ("Plain view", "普通视图"),
         Kind::Table => ("Table", "表"),
     }
 }

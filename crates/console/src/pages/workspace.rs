@@ -16,7 +16,7 @@ use ops::admin::{AdminError, Result};
 use ops::text::sql::{cell, csv_line, identifier, inert, is_number};
 use serde_json::{Value, json};
 
-/// The page shows this many rows, and then cancels the query.
+/// The page shows this many rows, and then cancels the query. A subscription goes on, and shows its newest rows.
 const ROWS_MAX: usize = 1000;
 const CELL_CHARS_MAX: usize = 2000;
 /// The node holds a download in memory, and so refuses a larger one.
@@ -66,6 +66,10 @@ pub async fn download(view: &View<'_>) -> Result<Outcome> {
     loop {
         if let Some(failure) = page.failure {
             return Err(AdminError::invalid(failure.message));
+        }
+        if page.subscribed {
+            cancel(view, &mut page).await;
+            return Err(AdminError::invalid("a subscription has no end to download; use `polylog sql --csv`"));
         }
         if let Some(columns) = page.columns.as_ref().filter(|_| lines.is_empty()) {
             lines += &csv_line(columns.iter().map(|column| Some(inert(column.name.clone()))));
@@ -197,11 +201,12 @@ fn examples(view: &View, table: Option<&String>) -> Markup {
 async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
     let number = |name| form.get(name).parse::<u64>().unwrap_or(0);
     let id = form.get("id");
-    let earlier_count = (number("shown") as usize).min(ROWS_MAX);
+    let earlier_count = number("shown") as usize;
     let page = match form.get("step") {
         "fetch" => fetch(view, id, number("page"), wait_ms).await,
         "cancel" => {
-            let mut page = SqlPage { id: id.to_owned(), next_page: Some(0), ..SqlPage::default() };
+            let subscribed = form.get("subscribed") == "true";
+            let mut page = SqlPage { id: id.to_owned(), next_page: Some(0), subscribed, ..SqlPage::default() };
             cancel(view, &mut page).await;
             Ok(page)
         }
@@ -211,24 +216,27 @@ async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
         Ok(page) => page,
         Err(error) => return html! { div #result { (parts::failure(view.look, &error)) } },
     };
-    let is_cut = earlier_count + page.rows.len() > ROWS_MAX;
+    let is_cut = !page.subscribed && earlier_count.saturating_add(page.rows.len()) > ROWS_MAX;
     if is_cut {
-        page.rows.truncate(ROWS_MAX - earlier_count);
+        page.rows.truncate(ROWS_MAX.saturating_sub(earlier_count));
         cancel(view, &mut page).await;
     }
-    let count = earlier_count + page.rows.len();
+    let count = earlier_count.saturating_add(page.rows.len());
+    page.rows.drain(..page.rows.len().saturating_sub(ROWS_MAX));
+    let stop = if page.subscribed { ("Stop", "停止") } else { ("Cancel", "取消") };
     let kept = hidden(&[("token", view.token), ("statement", form.get("statement"))]);
-    html! { section #result .card {
+    html! { section #result .card data-rows-max=[page.subscribed.then_some(ROWS_MAX)] {
         header {
             div.actor role="status" { (summary(view, &page, count, is_cut)) }
             @if let Some(next_page) = page.next_page {
                 form #next .buttons method="post" action=(view.link("sql", &[])) {
                     (kept)
                     (hidden(&[("id", &page.id), ("page", &next_page.to_string()), ("shown", &count.to_string())]))
+                    (hidden(&[("subscribed", &page.subscribed.to_string())]))
                     button.button name="step" value="fetch" { (view.t(("Continue", "继续"))) }
-                    button.button name="step" value="cancel" { (view.t(("Cancel", "取消"))) }
+                    button.button name="step" value="cancel" { (view.t(stop)) }
                 }
-            } @else if page.columns.is_some() && page.failure.is_none() {
+            } @else if page.columns.is_some() && page.failure.is_none() && !page.subscribed {
                 form method="post" action=(view.link("sql/csv", &[])) {
                     (kept) button.button { (icon(lu::LuDownload)) (view.t(("Download CSV", "下载 CSV"))) }
                 }
@@ -239,11 +247,15 @@ async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
                 @for line in failure.message.lines() { (text::visible(line, CELL_CHARS_MAX)) "\n" }
             } }
         }
+        div.notices { @for notice in &page.notices {
+            p.muted.small lang="en" { (icon(lu::LuInfo)) span { (text::visible(notice, CELL_CHARS_MAX)) } }
+        } }
         (rows(&page))
     } }
 }
 
 fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Markup {
+    let kept_count = (count > ROWS_MAX).then(|| text::grouped(ROWS_MAX as u64));
     let count = text::grouped(count as u64);
     let progress = page.progress;
     let read = text::grouped(progress.offsets_read);
@@ -254,12 +266,19 @@ fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Markup {
         _ if is_cut => (Tone::Warn, say!(view, "The first {count} rows", "前 {count} 行")),
         (_, Some(tag), _) if page.columns.is_none() => (Tone::Good, text::short(tag)),
         (_, Some(_), _) => (Tone::Good, say!(view, "Rows: {count}", "{count} 行")),
+        (_, _, Some(_)) if page.subscribed => {
+            (Tone::Good, say!(view, "Subscribed. Rows: {count}", "订阅中，{count} 行"))
+        }
+        (_, _, None) if page.subscribed => (Tone::Idle, say!(view, "Stopped. Rows: {count}", "已停止，{count} 行")),
         (_, _, Some(_)) => (Tone::Idle, view.t(("Running", "运行中")).to_owned()),
         (None, None, None) => (Tone::Warn, view.t(("Cancelled", "已取消")).to_owned()),
     };
     html! {
         (parts::state(tone, &word))
         @if let Some(failure) = &page.failure { code.muted { (text::short(&failure.code)) } }
+        @if let Some(kept) = kept_count {
+            span.muted.small { (say!(view, "The page keeps the newest {kept}", "页面只保留最新的 {kept} 行")) }
+        }
         @if progress.bad_records > 0 {
             @let bad = text::grouped(progress.bad_records);
             (parts::state(Tone::Warn, &say!(view, "Undecodable: {bad}. See _error", "{bad} 条无法解码，见 _error 列")))

@@ -14,6 +14,7 @@ use super::peer_requests::{Envelope, PeerRequest, unreadable};
 use super::queries::{CancelQuery, FetchPage};
 use super::quota_use::ReadUses;
 use super::settings::ReadSettings;
+use super::sql_jobs::lookups::AskWorker;
 use super::upgrade::RefreshFormat;
 use super::{Admin, Result};
 use serde::Serialize;
@@ -39,7 +40,7 @@ pub async fn answer(host: Arc<dyn Host>, envelope: &[u8]) -> Vec<u8> {
     one_of!(JudgeClients, Describe, ReadClients, ReadSettings, ReadUses);
     one_of!(ReadAlerts, ReadHealth);
     one_of!(ReadKeys, FindKey, FollowKeys);
-    one_of!(FetchPage, CancelQuery, RefreshFormat);
+    one_of!(FetchPage, CancelQuery, AskWorker, RefreshFormat);
     one_of!(ListConnections, FindConnection, ListConsuming, Close, CloseNamespace);
     encoded::<()>(&Err(unreadable()))
 }

@@ -46,7 +46,7 @@ impl Capabilities {
             ("set_policy" | "delete_policy", _) if field("operator") == Some("true") => admin.has(Right::Operate),
             (_, None) => false,
             ("set_policy" | "delete_policy", Some(scope)) => admin.is_policymaker_in(scope),
-            ("pause_sql_job" | "resume_sql_job" | "replay_sql_job" | "drop_sql_object", _)
+            ("pause_sql_job" | "resume_sql_job" | "replay_sql_job" | "replace_sql_object" | "drop_sql_object", _)
             | ("pause_table" | "resume_table" | "disable_table", _) => is_owner || admin.administers_sql(),
             ("change_schema_config", Some(scope)) if field("subject").is_none() => {
                 scope.ctx.allows(Resource::Namespace, Action::AlterSettings)

@@ -56,14 +56,14 @@ impl Flow {
 /// Refuses a new job that closes a circle.
 pub(super) async fn check_job(scope: &Scope, name: &str, job: &Definition) -> Result<()> {
     let Some(new) = Flow::of_job(name, job) else { return Ok(()) };
-    let mut others = jobs(scope).await?;
+    let mut others = jobs(scope, Some(name)).await?;
     others.extend(triggers(scope).await?);
     new.check(&others)
 }
 
 /// Refuses a new or changed trigger that closes a circle. Without jobs, the triggers' own coordinator decides.
 pub(super) async fn check_trigger(scope: &Scope, trigger: &Trigger) -> Result<()> {
-    let mut others = jobs(scope).await?;
+    let mut others = jobs(scope, None).await?;
     // A caller without the trigger's rights must not learn which topics are connected.
     if others.is_empty() || trigger.missing_right(&scope.ctx).is_some() {
         return Ok(());
@@ -72,8 +72,10 @@ pub(super) async fn check_trigger(scope: &Scope, trigger: &Trigger) -> Result<()
     Flow::of_trigger(trigger).check(&others)
 }
 
-async fn jobs(scope: &Scope) -> Result<Vec<Flow>> {
-    let objects = objects(scope, &Request::List).await?;
+/// The flows of all jobs but the one that is `replaced`.
+async fn jobs(scope: &Scope, replaced: Option<&str>) -> Result<Vec<Flow>> {
+    let mut objects = objects(scope, &Request::List).await?;
+    objects.retain(|shown| replaced != Some(&shown.object.name));
     Ok(objects.iter().filter_map(|shown| Flow::of_job(&shown.object.name, &shown.object.definition)).collect())
 }
 

@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_schemas::shapes::Resolved;
+use sql_api::lookup;
 use sql_api::query::Request;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -111,6 +112,8 @@ pub trait Host: Send + Sync {
     fn inspect_token<'a>(&'a self, token: &'a str) -> Pending<'a, Result<Grantee>>;
 
     fn queries(&self) -> &dyn Queries;
+
+    fn lookups(&self) -> &dyn Lookups;
 
     /// Derives the stored credentials of a password, away from the threads that serve clients.
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;
@@ -243,6 +246,20 @@ pub trait Queries: Send + Sync {
     fn fetch<'a>(&'a self, id: &'a str, owner: &'a str, page: u64, wait_ms: u64) -> Pending<'a, Result<SqlPage>>;
 
     fn cancel(&self, id: &str, owner: &str) -> Result<()>;
+}
+
+/// The lookups that wait for the SQL workers that poll this node. No method checks a right.
+pub trait Lookups: Send + Sync {
+    /// Returns `None` at once if the worker does not poll this node.
+    fn ask<'a>(&'a self, worker: &'a str, request: lookup::Request) -> Pending<'a, Option<lookup::Locations>>;
+
+    /// `user` has logged the worker in.
+    fn poll<'a>(
+        &'a self,
+        worker: &'a str,
+        user: &'a Arc<str>,
+        answers: Vec<lookup::Answer>,
+    ) -> Pending<'a, Result<Vec<lookup::Request>>>;
 }
 
 /// A short-lived connection to the shards. A link's commands time out a few seconds after the link opened.

@@ -13,9 +13,10 @@ pub use super::query_page::SqlPage;
 use super::claims::{Basis, Grantee};
 use super::peer_requests::PeerRequest;
 use super::{Admin, AdminError, Result, Right};
+use kernel::auth::Action;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use sql_api::query::Request;
+use sql_api::query::{Insert, Request};
 use sql_api::worker::STATEMENT_BYTES_MAX;
 
 /// A request waits at most this long, and by default: proxies and clients often give up after 30 s.
@@ -60,7 +61,7 @@ impl Admin {
         let user = self.sql_user(namespace, new.user.as_deref())?;
         let grantee = Grantee { user: user.clone(), entitlements: self.entitlements_as(&user), basis: Basis::Password };
         let grant = self.grant(grantee, namespace, self.address)?;
-        let shown: String = new.statement.trim().chars().take(AUDITED_CHARS_MAX).collect();
+        let shown = audited(&new.statement);
         let id = format!("{}-{:032x}", self.node_id(), u128::from_le_bytes(self.host.random_bytes()));
         let queries = self.host.queries();
         queries.start(&id, &self.user, self.address, Request { grant, statement: new.statement }).await?;
@@ -94,6 +95,21 @@ impl Admin {
         }
     }
 
+    /// Writes an `INSERT` to the audit log. The kernel checks the right again for each batch of records.
+    ///
+    /// # Errors
+    /// `Forbidden` without the right to write the topic.
+    pub fn announce_insert(&self, namespace: &str, Insert { topic }: Insert) -> Result<()> {
+        let scope = self.enter_as_client(namespace)?;
+        self.check_changeable(&scope)?;
+        super::topics::find(&scope, &topic)?;
+        if !scope.ctx.may_topic(&topic, Action::Write) {
+            return Err(AdminError::forbidden(format!("INSERT needs the right to write the topic {topic:?}")));
+        }
+        self.trusted(namespace).requester().changed(format_args!("topic {topic}"), "INSERT started");
+        Ok(())
+    }
+
     /// A session or a job must not multiply itself.
     pub(super) fn require_own_login(&self) -> Result<()> {
         self.require(Right::Connect)?;
@@ -109,6 +125,17 @@ impl Admin {
         let node = node.ok_or_else(|| AdminError::not_found("query", id))?;
         Ok((node != self.node_id()).then_some(node))
     }
+}
+
+/// The start of a statement. The values of an `INSERT` become message bodies, which no log may hold.
+fn audited(statement: &str) -> String {
+    let mut shown: String = statement.trim().chars().take(AUDITED_CHARS_MAX).collect();
+    let lower = shown.to_ascii_lowercase();
+    let after = |from: usize, word: &str| Some(from + lower[from..].find(word)? + word.len());
+    if let Some(end) = ["insert", "into", "values"].into_iter().try_fold(0, after) {
+        shown.replace_range(end.., " …");
+    }
+    shown
 }
 
 fn wait_ms(wanted: Option<u64>) -> u64 {

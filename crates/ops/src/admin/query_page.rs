@@ -14,6 +14,12 @@ pub struct SqlPage {
     pub columns: Option<Vec<Column>>,
     /// One value for each column. A page may have no rows while the query runs.
     pub rows: Vec<Vec<serde_json::Value>>,
+    /// The remarks since the previous page, such as that a record was skipped.
+    #[serde(default)]
+    pub notices: Vec<String>,
+    /// The statement is a subscription: its pages come as soon as they have rows, and may never end.
+    #[serde(default)]
+    pub subscribed: bool,
     /// The latest figures.
     pub progress: Progress,
     /// Absent on the last page, which has either `tag` or `failure`.

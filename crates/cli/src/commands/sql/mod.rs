@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog sql` runs statements: from its argument, from a file or standard input, or from a prompt.
 //!
-//! JSON: one object for each row. The command tag and the progress go to standard error.
+//! JSON: one object for each row. The command tag, notices and the progress go to standard error.
 
 mod printer;
 mod script;
@@ -31,6 +31,7 @@ const UNDEFINED_TABLE: &str = "42P01";
 const HELP: &str = "\
 End each statement with a semicolon. Every topic is a table:
   SELECT * FROM orders LIMIT 10;
+  SUBSCRIBE SELECT count(*) FROM orders;
 
   \\d        list the tables
   \\d NAME   list the columns of a table
@@ -175,7 +176,7 @@ impl Sql {
             let own_path = format!("sql/queries/{}", encoded(&page.id));
             path = format!("{own_path}/fetch");
             *open_path = page.next_page.map(|_| own_path);
-            if !page.rows.is_empty() || page.next_page.is_none() {
+            if !page.rows.is_empty() || !page.notices.is_empty() || page.next_page.is_none() {
                 progress.end();
             }
             if let Some(printer) = &mut printer {
@@ -190,7 +191,9 @@ impl Sql {
                 _ if interrupt::happened() => return Err(cancelled()),
                 (Some(number), None) => body = json!({ "page": number, "wait_ms": WAIT_MS }),
             }
-            progress.show(|| progress_line(page.progress));
+            if !page.subscribed {
+                progress.show(|| progress_line(page.progress));
+            }
         }
     }
 }

@@ -34,16 +34,30 @@ pub struct Printer {
     waiting: Vec<Vec<String>>,
     waiting_bytes: usize,
     has_cut: bool,
+    /// The widths of the columns that a subscription has printed so far.
+    widths: Vec<usize>,
 }
 
 impl Printer {
     pub fn new(format: Format) -> Printer {
         let output = Output::new(false);
         let waiting = Vec::new();
-        Printer { format, output, has_heading: false, row_count: 0, waiting, waiting_bytes: 0, has_cut: false }
+        Printer {
+            format,
+            output,
+            has_heading: false,
+            row_count: 0,
+            waiting,
+            waiting_bytes: 0,
+            has_cut: false,
+            widths: Vec::new(),
+        }
     }
 
     pub fn print(&mut self, page: &SqlPage) -> Result<(), CommandError> {
+        for notice in &page.notices {
+            tell!("notice: {}", plain(notice));
+        }
         self.row_count += page.rows.len() as u64;
         if let Some(columns) = &page.columns {
             match self.format {
@@ -84,7 +98,7 @@ impl Printer {
                 self.waiting.push(shown);
             }
         }
-        let is_due = page.next_page.is_none() || self.waiting_bytes >= TABLE_BYTES_MAX;
+        let is_due = page.subscribed || page.next_page.is_none() || self.waiting_bytes >= TABLE_BYTES_MAX;
         let lacks_heading = page.tag.is_some() && !self.has_heading;
         if !is_due || (self.waiting.is_empty() && !lacks_heading) {
             return Ok(());
@@ -92,7 +106,7 @@ impl Printer {
         let mut table = Table::headed(columns.iter().map(|column| (plain(&column.name), is_number(column))).collect());
         self.waiting.drain(..).for_each(|cells| table.add(cells.into_iter()));
         (self.waiting_bytes, self.has_heading) = (0, true);
-        self.output.text(&table.to_text())
+        self.output.text(&if page.subscribed { table.continue_text(&mut self.widths) } else { table.to_text() })
     }
 
     fn cut(&mut self, text: &mut String, chars_max: usize) {

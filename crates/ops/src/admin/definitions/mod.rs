@@ -368,7 +368,9 @@ impl Admin {
                 objects.push((Object::new(self, kind, section, namespace, row), role));
             }
         }
-        objects.sort_by_cached_key(|(object, _)| (object.namespace.clone(), object.label()));
+        // SQL's objects come in the order of their dependencies, which a prune needs.
+        let label = |object: &Object| (kind != Kind::SqlObject).then(|| object.label());
+        objects.sort_by_cached_key(|(object, _)| (object.namespace.clone(), label(object)));
         // Two bindings can differ only in the width of a number, and `apply` refuses a file with two equal rows.
         objects.dedup_by(|(a, _), (b, _)| kind == Kind::Binding && a.label() == b.label());
         Ok(objects)

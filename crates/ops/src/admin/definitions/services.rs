@@ -7,7 +7,7 @@ use crate::admin::links::LinkDeletion;
 use crate::admin::links::shapes::LinkDefinition;
 use crate::admin::loss::Loss;
 use crate::admin::settings::{Central, SettingsChange};
-use crate::admin::sql_jobs::{JobAction, Name, home_shard};
+use crate::admin::sql_jobs::{JobAction, Name, dependents, home_shard};
 use crate::admin::{Admin, AdminError, Query, Result};
 use crate::alerts::{AlertSeverity, built_in_rules};
 use contract::settings::Value as SettingValue;
@@ -171,7 +171,7 @@ async fn sql_objects(admin: &Admin, namespace: &str, is_wanted: fn(Kind) -> bool
     let mut listed = home_shard::objects(&admin.enter(namespace)?, &Request::List).await?;
     listed.retain(|shown| is_wanted(shown.object.definition.kind));
     let mut all = Vec::new();
-    for shown in listed {
+    for shown in dependents::in_order_of_creation(listed) {
         let name = shown.object.name;
         let mut row = json!({ "topic": name });
         if shown.object.definition.kind != Kind::Table {

@@ -9,7 +9,7 @@ use kernel::auth::Principal;
 use kernel::{Command, Reply};
 use model::ShardId;
 use service_sql::SQL_JOBS;
-use service_sql::message::{Answer, Fixed, Name, Refusal, Request, Shown, Verb};
+use service_sql::message::{Answer, Name, Refusal, Request, Shown, Verb};
 use sql_api::job::Object;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,11 +68,11 @@ pub async fn objects(scope: &Scope, request: &Request) -> Result<Vec<Shown>> {
     }
 }
 
-/// Stores an object, for which the scope's user pays.
-pub(super) async fn create(scope: &Scope, name: &str, id: u64, fixed: Fixed) -> Result<()> {
+/// Creates or replaces an object, for which the scope's user pays.
+pub(super) async fn store(scope: &Scope, request: &Request) -> Result<()> {
     // Unchecked: `rights.rs` has asked for the rights on the object's topics.
     let account = scope.acting_as(scope.ctx.principal.clone().unchecked());
-    done(ask(&account, &Request::Create { name: name.to_owned(), id, fixed }).await?)
+    done(ask(&account, request).await?)
 }
 
 pub(super) async fn control(scope: &Scope, object: &Object, verb: Verb) -> Result<()> {
@@ -100,7 +100,7 @@ pub(super) fn error_of(answer: Answer) -> AdminError {
     let Answer::Refused(refusal) = answer else { return AdminError::wrong_reply() };
     match refusal {
         Refusal::Exists => AdminError::conflict("an object of this name already exists"),
-        Refusal::Changed => AdminError::conflict("another request has dropped or replayed the object"),
+        Refusal::Changed => AdminError::conflict("another request has dropped, replaced or replayed the object"),
         Refusal::SharesState(topic) => {
             AdminError::conflict(format!("the topic {topic:?} would hold one job's state and another job's rows"))
         }

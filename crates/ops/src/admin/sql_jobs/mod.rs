@@ -4,9 +4,11 @@
 //! Owns: the operations on these objects, and the bounds of a definition. Must not know: SQL, or how a job runs.
 //!
 //! `rights.rs` decides who may create, see and control an object. `workers.rs` takes heartbeats. `home_shard.rs` asks
-//! the coordinator of `service-sql`.
+//! the coordinator of `service-sql`. `dependents.rs` protects the objects that others read. `lookups.rs` finds keys.
 
+pub(super) mod dependents;
 pub(super) mod home_shard;
+pub(super) mod lookups;
 mod rights;
 mod workers;
 
@@ -20,9 +22,10 @@ use super::{Admin, AdminError, Page, Query, Result, Scope, table_folders, topics
 use kernel::auth::Action;
 use kernel::{Command, Reply};
 use model::TopicId;
+use model::format::Format;
 use model::limits::TOPIC_NAME_BYTES_MAX;
 use service_sql::message::{Fixed, Request, Shown, Verb};
-use sql_api::job::{Definition, Kind, Object, State};
+use sql_api::job::{Definition, Kind, Object, Replacement, State};
 use sql_api::worker::STATEMENT_BYTES_MAX;
 
 /// Kafka allows 249 letters for a topic, and the longest suffix is `.errors`.
@@ -52,6 +55,7 @@ pub fn noun(kind: Kind) -> &'static str {
         Kind::Sink => "sink",
         Kind::View => "view",
         Kind::Table => "table",
+        Kind::PlainView => "plain view",
     }
 }
 
@@ -113,12 +117,40 @@ impl Admin {
         user: Option<&str>,
     ) -> Result<Object> {
         let (author, scope) = self.author(namespace, user)?;
-        check_definition(name, &definition)?;
-        rights::check_creation(&scope, name, &definition)?;
-        super::circles::check_job(&scope, name, &definition).await?;
+        check_statement(&scope, name, &definition).await?;
         let kind = definition.kind;
+        if kind == Kind::PlainView {
+            self.require_format(Format::V5, "a plain view")?;
+        }
         author.store_sql_object(&scope, name, definition, None).await?;
         self.audit_sql(&scope, kind, name, "created");
+        self.sql_object(namespace, &Name::statement(name)).await
+    }
+
+    /// Gives a sink or a view a new definition in one step. The caller then owns the object.
+    ///
+    /// # Errors
+    /// As for a creation and for a pause. `Conflict` if the object has another id or kind, if another object would lose
+    /// a column, and before the upgrade to format 5.
+    pub async fn replace_sql_object(&self, namespace: &str, name: &str, new: Replacement) -> Result<Object> {
+        let Replacement { id, definition, keeps_state, keeps_columns } = new;
+        let (author, scope) = self.author(namespace, None)?;
+        let replaced = self.find_own_sql_object(&scope, &Name::statement(name)).await?.object;
+        self.require_format(Format::V5, "CREATE OR REPLACE")?;
+        let kind = replaced.definition.kind;
+        if definition.kind != kind {
+            return Err(AdminError::conflict(format!("{name:?} is a {}, and keeps that kind", noun(kind))));
+        }
+        check_statement(&scope, name, &definition).await?;
+        if !keeps_columns {
+            self.refuse_with_dependents(&scope, &replaced, "lose a column, or change a type or its key").await?;
+        }
+        let fixed = author.fixed_part(definition, None).await?;
+        let replaced_id = id.unwrap_or(replaced.id);
+        let request =
+            Request::Replace { name: name.to_owned(), replaced_id, id: self.new_sql_id(), keeps_state, fixed };
+        home_shard::store(&scope, &request).await?;
+        self.audit_sql(&scope, kind, name, if keeps_state { "replaced, with its state" } else { "replaced" });
         self.sql_object(namespace, &Name::statement(name)).await
     }
 
@@ -166,13 +198,14 @@ impl Admin {
     }
 
     /// # Errors
-    /// `Forbidden` for all but the owner and administrators. `Invalid` for a source.
+    /// `Forbidden` for all but the owner and administrators. `Invalid` for an object that is no job.
     pub async fn control_sql_job(&self, namespace: &str, name: &Name, control: JobAction) -> Result<Object> {
         let scope = self.enter_as_client(namespace)?;
         let shown = self.find_own_sql_object(&scope, name).await?;
         let (verb, change) = match control {
-            _ if shown.object.definition.kind == Kind::Source => {
-                return Err(AdminError::invalid(format!("{:?} is a source, and a source does not run", name.text)));
+            _ if !shown.object.definition.kind.is_job() => {
+                let noun = noun(shown.object.definition.kind);
+                return Err(AdminError::invalid(format!("{:?} is a {noun}, and a {noun} does not run", name.text)));
             }
             _ if shown.is_orphan => return Err(AdminError::conflict(shown.object.reason.unwrap_or_default())),
             JobAction::Pause => (Verb::Pause, "paused"),
@@ -189,10 +222,11 @@ impl Admin {
     /// The state topic goes too, unless the owner has lost the right to delete that topic.
     ///
     /// # Errors
-    /// `Forbidden` for all but the owner and administrators.
+    /// `Forbidden` for all but the owner and administrators. `Conflict` while another object depends on this one.
     pub async fn drop_sql_object(&self, namespace: &str, name: &Name) -> Result<()> {
         let scope = self.enter_as_client(namespace)?;
         let Shown { object, .. } = self.find_own_sql_object(&scope, name).await?;
+        self.refuse_with_dependents(&scope, &object, "be dropped").await?;
         home_shard::control(&scope, &object, Verb::Drop).await?;
         self.audit_sql(&scope, object.definition.kind, &name.text, "dropped");
         if !matches!(object.definition.kind, Kind::Sink | Kind::View) {
@@ -216,10 +250,14 @@ impl Admin {
         definition: Definition,
         topic: Option<TopicId>,
     ) -> Result<()> {
+        let fixed = self.fixed_part(definition, topic).await?;
+        home_shard::store(scope, &Request::Create { name: name.to_owned(), id: self.new_sql_id(), fixed }).await
+    }
+
+    async fn fixed_part(&self, definition: Definition, topic: Option<TopicId>) -> Result<Fixed> {
         let owner = self.as_owner().await?;
         let created_at_ms = self.host.now().wall_ms as i64;
-        let fixed = Fixed { owner, address: self.address, created_at_ms, definition, topic_id: topic.map(|id| id.0) };
-        home_shard::create(scope, name, self.new_sql_id(), fixed).await
+        Ok(Fixed { owner, address: self.address, created_at_ms, definition, topic_id: topic.map(|id| id.0) })
     }
 
     async fn find_sql_object(&self, scope: &Scope, name: &Name) -> Result<Shown> {
@@ -274,9 +312,15 @@ fn is_plain_name(name: &str, bytes_max: usize) -> bool {
     (1..=bytes_max).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
 }
 
+async fn check_statement(scope: &Scope, name: &str, definition: &Definition) -> Result<()> {
+    check_definition(name, definition)?;
+    rights::check_creation(scope, name, definition)?;
+    super::circles::check_job(scope, name, definition).await
+}
+
 fn check_definition(name: &str, definition: &Definition) -> Result<()> {
     let Definition { kind, statement, topic, inputs, plan } = definition;
-    let is_job = *kind != Kind::Source;
+    let is_job = kind.is_job();
     let is_topic = |name: &str| (1..=TOPIC_NAME_BYTES_MAX).contains(&name.len());
     let fault = if *kind == Kind::Table {
         "a table belongs to its topic: use PUT /v1/topics/{name}/table".to_owned()
@@ -286,8 +330,10 @@ fn check_definition(name: &str, definition: &Definition) -> Result<()> {
         format!("the name of a source or a topic has 1 to {TOPIC_NAME_BYTES_MAX} bytes")
     } else if statement.len() > STATEMENT_BYTES_MAX || plan.len() > PLAN_BYTES_MAX {
         format!("a statement has at most {STATEMENT_BYTES_MAX} bytes, and a plan {PLAN_BYTES_MAX} bytes")
+    } else if *kind == Kind::PlainView && topic != name {
+        "a plain view has its own name in place of a topic".to_owned()
     } else if inputs.len() > INPUTS_MAX {
-        format!("a job reads at most {INPUTS_MAX} topics")
+        format!("a job or a view reads at most {INPUTS_MAX} topics")
     } else if is_job && inputs.contains(topic) {
         format!("the job would read its own output {topic:?} without end")
     } else if is_job && [state_topic(name), errors_topic(name)].contains(topic) {

@@ -27,12 +27,14 @@ pub(super) fn check_creation(scope: &Scope, name: &str, definition: &Definition)
         }
     };
     let need_topic = |name: &str, action| need(Resource::Topic { namespace, name }, action);
-    inputs.iter().try_for_each(|input| need_topic(input, Action::Read))?;
+    // A plain view reads nothing by itself: each query of the view needs its own user's rights on the topics.
+    let on_input = if *kind == Kind::PlainView { Action::Describe } else { Action::Read };
+    inputs.iter().try_for_each(|input| need_topic(input, on_input))?;
     // SQL finds a source or a view before a topic of the same name, even a topic that is created later.
     if *kind != Kind::Sink || name != topic {
         need_topic(name, Action::AlterSettings)?;
     }
-    if matches!(kind, Kind::Source | Kind::Table) {
+    if matches!(kind, Kind::Source | Kind::Table | Kind::PlainView) {
         return need_topic(topic, Action::Read);
     }
     let state = state_topic(name);
@@ -78,10 +80,11 @@ impl Admin {
     pub(super) fn sees(&self, scope: &Scope, shown: &Shown) -> bool {
         let Definition { kind, topic, inputs, .. } = &shown.object.definition;
         let on_topic = if matches!(kind, Kind::Sink | Kind::View) { Action::Describe } else { Action::Browse };
+        let on_input = if *kind == Kind::PlainView { Action::Describe } else { Action::Browse };
         self.controls(shown)
             || (scope.ctx.allows_topic(&shown.object.name, Action::Describe)
                 && scope.ctx.allows_topic(topic, on_topic)
-                && inputs.iter().all(|input| scope.ctx.allows_topic(input, Action::Browse)))
+                && inputs.iter().all(|input| scope.ctx.allows_topic(input, on_input)))
     }
 
     pub(super) fn check_control(&self, scope: &Scope, shown: &Shown) -> Result<()> {

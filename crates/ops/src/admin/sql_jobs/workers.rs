@@ -90,18 +90,15 @@ impl Admin {
     /// `Unavailable` if the home shard of a reported job does not answer.
     pub async fn sql_heartbeat(&self, name: &str, mut heartbeat: Heartbeat) -> Result<Assignments> {
         let is_shared = !matches!(self.worker()?, Worker::Of(_));
-        if !is_plain_name(&name.replace(':', "-"), NAME_BYTES_MAX) || heartbeat.jobs.len() > 2 * JOBS_MAX as usize {
-            return Err(AdminError::invalid(format!(
-                "a worker's name has 1 to {NAME_BYTES_MAX} letters, digits and marks of \"._-:\", \
-                 and a worker has at most {JOBS_MAX} jobs"
-            )));
+        check_name(name)?;
+        if heartbeat.jobs.len() > 2 * JOBS_MAX as usize {
+            return Err(AdminError::invalid(format!("a worker has at most {JOBS_MAX} jobs")));
         }
         self.fail_tables_over_quota(&mut heartbeat.jobs).await;
-        let user = if is_shared { None } else { Some(self.as_owner().await?) };
         let reaches_tables = self.has_tables_in_bucket()
             || (is_shared && heartbeat.is_local && !self.host.catalog().nodes().is_cluster());
         let mut beat = Beat {
-            worker: WorkerId { name: name.to_owned(), user },
+            worker: self.worker_id(name).await?,
             instance: heartbeat.instance,
             jobs_max: heartbeat.jobs_max.min(JOBS_MAX),
             jobs_elsewhere: 0,
@@ -131,6 +128,12 @@ impl Admin {
             }
         }
         failure.map_or(Ok(Assignments { jobs }), Err)
+    }
+
+    /// The calling worker of this name.
+    pub(super) async fn worker_id(&self, name: &str) -> Result<WorkerId> {
+        let user = if matches!(self.worker()?, Worker::Of(_)) { Some(self.as_owner().await?) } else { None };
+        Ok(WorkerId { name: name.to_owned(), user })
     }
 
     /// A namespace's tables may together be as large as its `stored_bytes_max`. Beyond that size, each table fails.
@@ -170,4 +173,11 @@ impl Admin {
         let grant = self.job_grant(&owner, home_shards.name(namespace)?, address).ok()?;
         Some(Assignment { name, id, kind, grant })
     }
+}
+
+pub(super) fn check_name(name: &str) -> Result<()> {
+    if is_plain_name(&name.replace(':', "-"), NAME_BYTES_MAX) {
+        return Ok(());
+    }
+    Err(AdminError::invalid(format!("a worker's name has 1 to {NAME_BYTES_MAX} letters, digits and marks of \"._-:\"")))
 }

@@ -108,6 +108,8 @@ const UNAUDITED: &[&str] = &[
     "bind",
     "unbind",
     "sql_heartbeat",
+    "look_up_sql_keys",
+    "poll_sql_lookups",
     "test_routing",
     "test_trigger",
     "check_access",
@@ -122,9 +124,9 @@ fn audit_lines(node: &Node, user: &str) -> Vec<Value> {
 
 /// A viewer gets every answer that the tag `management` gets, and is refused every change.
 fn check_viewer(broker: &Broker, operation: &Value, user: &str, request: &str) {
-    const QUESTIONS: [&str; 4] = ["search", "tail", "test_routing", "test_trigger"];
+    const QUESTIONS: [&str; 5] = ["look_up_sql_keys", "search", "tail", "test_routing", "test_trigger"];
     /// These operations change nothing, and depend on the caller in another way.
-    const UNJUDGED: [&str; 4] = ["console_login", "job", "sql_heartbeat", "sql_login"];
+    const UNJUDGED: [&str; 5] = ["console_login", "job", "poll_sql_lookups", "sql_heartbeat", "sql_login"];
     let is_one_of = |ids: &[&str]| ids.iter().any(|id| operation["operationId"] == *id);
     let is_peek = is_one_of(&["take"]) && !request.contains("settlement");
     let is_question = request.starts_with("GET") || is_peek || is_one_of(&QUESTIONS);

@@ -316,3 +316,33 @@ fn a_job_or_a_trigger_that_closes_a_circle_is_refused() {
     }
     ok(&node, &create("r", "sink", "q", "in"));
 }
+
+#[test]
+fn plain_views_and_replacements_wait_for_format_5_and_then_survive_a_kill() {
+    let dir = TestDir::new();
+    let start = |is_previous: bool| {
+        let mut command = crate::support::process::serve(&dir.data());
+        command.env("POLYLOG_UPGRADE_ACT_AS_PREVIOUS", is_previous.to_string());
+        Node::from(command)
+    };
+    let definition = json!({ "kind": "sink", "statement": "", "topic": "big", "inputs": ["in"] });
+    let replacement = json!({ "definition": definition, "keeps_state": true, "keeps_columns": true });
+    let replace = format!("POST sql/objects/big/replace {replacement}");
+    let requests = [create("top", "plain_view", "top", "big"), replace.clone(), replace];
+    let mut node = start(true);
+    let first_id = ok(&node, &sink("big"))["id"].clone();
+    node.kill();
+    let mut node = start(false);
+    for request in &requests {
+        let (status, answer) = send(&node, &login("guest"), request);
+        assert!(status == 409 && answer.to_string().contains("needs format 5"), "{answer}");
+    }
+    assert!(cli(&node, "upgrade finalize").1.contains("has format 5"));
+    requests.iter().for_each(|request| _ = ok(&node, request));
+    node.kill();
+    let node = start(false);
+    let job = ok(&node, "GET sql/objects/big");
+    assert!(job["id"] != first_id && job["state_id"] == first_id, "{job}");
+    assert_eq!(ok(&node, "POST sql/objects/big/replay")["state_id"], Value::Null);
+    assert_eq!(ok(&node, "GET sql/objects/top")["definition"]["kind"], "plain_view");
+}

@@ -25,6 +25,7 @@ const SAFE: &str = "
     rotate_webhook save_alert_channel save_alert_rule save_link save_mqtt_command_topic save_namespace save_trigger
     save_user save_webhook search set_key_permission set_permission set_shard_pool set_trigger_owner
     change_peers set_webhook_owner sql_heartbeat sql_login
+    announce_sql_insert look_up_sql_keys poll_sql_lookups replace_sql_object
     start_sql_query start_trace stop_trace switch_link tail test_alert_channel test_routing test_trigger
     delete_schedule pause_schedule resume_schedule save_schedule set_schedule_owner
     delete_inbound_webhook pause_inbound_webhook resume_inbound_webhook rotate_inbound_webhook save_inbound_webhook
