@@ -145,6 +145,17 @@ impl Job {
         self.key_columns.as_deref()
     }
 
+    /// Gives the reason if this job cannot continue from the checkpoints of `replaced`, which has the same inputs.
+    pub fn check_continues(&self, replaced: &Job) -> Result<(), String> {
+        if self.layouts != replaced.layouts {
+            return Err("the query keeps another state".to_owned());
+        }
+        if self.key_columns != replaced.key_columns {
+            return Err("the result has another key".to_owned());
+        }
+        Ok(())
+    }
+
     /// The inputs that the query uses, each once.
     pub fn reads(&self) -> &[Read] {
         &self.reads

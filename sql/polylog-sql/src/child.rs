@@ -7,8 +7,10 @@
 use crate::link::{self, News, Order, Role, Start};
 use crate::sandbox::Sandbox;
 use crate::session::{Front, Session};
+use crate::sink::KeyIndex;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, Signal};
 use sql_api::job::{End, Kind, Status};
+use sql_api::lookup::{Answer, Request};
 use sql_api::query::Failure;
 use sql_api::worker::Grant;
 use std::io::{self, BufRead, BufReader, Write};
@@ -49,6 +51,15 @@ fn serve() -> io::Result<()> {
     });
     let front = Front { tell, cancellation: watch::Sender::new(None) };
 
+    let index = Arc::new(KeyIndex::loading());
+    if let Role::Job { name, id, kind: Kind::View } = &start.role {
+        let index = index.clone();
+        let broker = broker.clone();
+        let name = name.clone();
+        let id = *id;
+        std::thread::Builder::new().spawn(move || index.keep(&broker, &name, id, &start.limits))?;
+    }
+    let tell = front.tell.clone();
     let renewed = broker.clone();
     let cancellation = front.cancellation.clone();
     std::thread::Builder::new().spawn(move || {
@@ -56,6 +67,9 @@ fn serve() -> io::Result<()> {
             match order {
                 Order::Cancel(failure) => drop(cancellation.send_replace(Some(failure))),
                 Order::Renew(token) => renewed.renew(token),
+                Order::Locate(Request { request_id, keys, .. }) => {
+                    tell(News::Located(Answer { request_id, found: index.locate(&keys) }))
+                }
             }
         }
         // The front may have died before this process asked for the signal.
@@ -114,7 +128,7 @@ fn perform(start: Start, broker: Broker, front: Front, client: UnixStream) -> io
             let end = match kind {
                 Kind::Sink | Kind::View => crate::sink::run(&broker, name, *id, &start.limits, &mut report),
                 Kind::Table => tables::keep(&broker, name, *id, &start.limits, &mut report),
-                Kind::Source => End::Failed("A source is not a job.".to_owned()),
+                Kind::Source | Kind::PlainView => End::Failed("A source or a plain view is not a job.".to_owned()),
             };
             (front.tell)(News::End(end));
             Ok(())

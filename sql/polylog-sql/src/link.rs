@@ -11,6 +11,7 @@
 
 use serde::{Deserialize, Serialize};
 use sql_api::job::{End, Kind, Status};
+use sql_api::lookup;
 use sql_api::query::Failure;
 use sql_api::worker::{Addresses, Grant, Limits, STATEMENT_BYTES_MAX, Secret};
 use std::path::{Path, PathBuf};
@@ -48,6 +49,8 @@ pub enum Order {
     /// Ends the running statement with this error.
     Cancel(Failure),
     Renew(Secret),
+    /// Asks a materialized view for [`News::Located`].
+    Locate(lookup::Request),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,6 +64,7 @@ pub enum News {
     /// The front should end the session with this error.
     Quit(Failure),
     Status(Status),
+    Located(lookup::Answer),
     End(End),
 }
 

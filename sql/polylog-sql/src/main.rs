@@ -15,6 +15,7 @@ mod sink;
 mod socket;
 mod statements;
 mod system_tables;
+mod views;
 mod wire;
 
 use arguments::{Arguments, Mode};

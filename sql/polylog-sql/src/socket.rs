@@ -29,7 +29,10 @@ pub fn serve(session: &mut Session, text: &str, client: UnixStream) -> io::Resul
     let write = |line: &[u8]| client.lock().expect("a write does not panic").write_all(line);
     let send = |line: &[u8]| write(line).map_err(|_| Failure::new("08006", "The client has gone."));
     let catalog = session.catalog.clone();
-    let progress = || link::line(&Event::Progress(catalog.progress()));
+    let progress = || {
+        let notices = catalog.notices().take().into_iter().map(Event::Notice);
+        notices.chain([Event::Progress(catalog.progress())]).flat_map(|event| link::line(&event)).collect::<Vec<_>>()
+    };
     session.begin();
     let outcome = std::thread::scope(|threads| {
         let (_is_running, ended) = mpsc::channel::<()>();
@@ -52,9 +55,16 @@ fn run(session: &mut Session, text: &str, send: Sender) -> Result<String, Failur
     if texts.next().is_some() {
         return Err(Failure::new("42601", "Send one statement at a time."));
     }
+    if matches!(statement, Statement::Copy(..) | Statement::Declare(..)) {
+        return Err(Failure::new("0A000", "COPY and cursors need a PostgreSQL client. Send the query alone."));
+    }
     let plan = session.plan(statement)?;
     let columns = plan.columns();
     let mut running = session.start(plan)?;
+    if running.is_subscription {
+        session.lift_time_limit();
+        send(&link::line(&Event::Subscribed))?;
+    }
     if let Some(columns) = columns {
         let columns = columns.into_iter().map(|(name, kind)| Column { name, sql_type: kind.sql_name() });
         send(&link::line(&Event::Columns(columns.collect())))?;

@@ -6,6 +6,7 @@
 
 use crate::broker::{Broker, failure_of};
 use crate::columns::Origin;
+use crate::keys::EncodeKey;
 use crate::names;
 use crate::notices::Notices;
 use crate::relation::{Relation, relation};
@@ -35,8 +36,8 @@ pub struct Catalog {
 type LookedUp = (Instant, Option<Arc<Relation>>);
 
 impl Catalog {
-    pub fn new(broker: Broker, history: Arc<dyn History>) -> Catalog {
-        let shared = Shared { broker, history, query: Mutex::default(), client: Mutex::default() };
+    pub fn new(broker: Broker, history: Arc<dyn History>, encode_key: EncodeKey) -> Catalog {
+        let shared = Shared { broker, history, encode_key, query: Mutex::default(), client: Mutex::default() };
         Catalog { shared: Arc::new(shared), known: Mutex::default() }
     }
 
@@ -188,7 +189,7 @@ impl SchemaProvider for Catalog {
             found => found.map_err(external)?,
         };
         let Some(relation) = found else { return Ok(None) };
-        let schema = relation.declared.columns.schema();
+        let schema = relation.declared.schema();
         Ok(Some(Arc::new(TopicTable { shared: self.shared.clone(), relation, schema })))
     }
 

@@ -8,7 +8,7 @@
 use crate::columns::Columns;
 use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, Expr, Ident, JoinConstraint, JoinOperator, ObjectName, ObjectNamePart, Query, Select,
-    SelectItem, Statement, TableFactor, VisitMut, VisitorMut,
+    SelectItem, Statement, TableAlias, TableFactor, VisitMut, VisitorMut, With,
 };
 use schemas::{Field, Type};
 use std::collections::{BTreeSet, HashMap};
@@ -25,7 +25,11 @@ pub(crate) struct Tables {
     pub read: BTreeSet<String>,
     /// Aliases and the names of `WITH`.
     local: BTreeSet<String>,
-    common: BTreeSet<String>,
+    /// The names of `WITH` that hide a table at this point of the visit.
+    common: Vec<String>,
+    /// Each enclosing query's `WITH`, and the length of `common` outside that query.
+    open: Vec<(Option<With>, usize)>,
+    new_names: HashMap<String, String>,
 }
 
 /// Collects the tables, and joins the parts of each topic's name.
@@ -35,22 +39,30 @@ pub(crate) fn tables(statement: &mut Statement) -> Tables {
     tables
 }
 
+/// Lets a statement read some tables under new names, with the old names as aliases. Returns all old names.
+pub fn rename_tables(statement: &mut Statement, new_names: HashMap<String, String>) -> BTreeSet<String> {
+    let mut tables = Tables { new_names, ..Tables::default() };
+    let ControlFlow::Continue(()) = statement.visit(&mut tables);
+    tables.read
+}
+
 fn folded(ident: &Ident) -> String {
     if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
 }
 
 impl Tables {
-    fn add(&mut self, parts: &mut Vec<Ident>) {
+    /// `None` for a system table, and for a name of `WITH`.
+    fn table_name(&self, parts: &mut Vec<Ident>) -> Option<String> {
         let mut names: Vec<String> = parts.iter().map(folded).collect();
         let schema = names.len().checked_sub(2).map(|at| names[at].as_str());
         match schema {
-            Some("public") => self.read.extend(names.pop()),
-            Some(schema) if SCHEMAS.contains(&schema) => {}
+            Some("public") => names.pop(),
+            Some(schema) if SCHEMAS.contains(&schema) => None,
             Some(_) => {
                 *parts = vec![Ident::with_quote('"', names.join("."))];
-                self.read.insert(names.join("."));
+                Some(names.join("."))
             }
-            None => self.read.extend(names.pop().filter(|name| !self.common.contains(name))),
+            None => names.pop().filter(|name| !self.common.contains(name)),
         }
     }
 }
@@ -59,13 +71,27 @@ impl VisitorMut for Tables {
     type Break = Infallible;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
-        for common in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-            // The definition may read a topic of the same name, so it is visited before its name hides that topic.
-            if !self.common.contains(&folded(&common.alias.name)) {
-                common.query.visit(self)?;
+        // The definitions leave the query until its end, so that each sees only the names before its own.
+        let mut with = query.with.take();
+        let outer_count = self.common.len();
+        let is_recursive = with.as_ref().is_some_and(|with| with.recursive);
+        for common in with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+            let name = folded(&common.alias.name);
+            if is_recursive {
+                self.common.push(name.clone());
             }
-            self.common.insert(folded(&common.alias.name));
-            self.local.insert(folded(&common.alias.name));
+            common.query.visit(self)?;
+            self.common.push(name.clone());
+            self.local.insert(name);
+        }
+        self.open.push((with, outer_count));
+        GO_ON
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        if let Some((with, outer_count)) = self.open.pop() {
+            query.with = with;
+            self.common.truncate(outer_count);
         }
         GO_ON
     }
@@ -75,9 +101,16 @@ impl VisitorMut for Tables {
         {
             self.local.insert(folded(&alias.name));
         }
-        if let TableFactor::Table { name, args: None, .. } = factor {
+        if let TableFactor::Table { name, alias, args: None, .. } = factor {
             let mut parts: Vec<Ident> = name.0.iter().filter_map(ObjectNamePart::as_ident).cloned().collect();
-            self.add(&mut parts);
+            if let Some(table) = self.table_name(&mut parts) {
+                if let Some(new_name) = self.new_names.get(&table) {
+                    parts = vec![Ident::with_quote('"', new_name)];
+                    let name = Ident::with_quote('"', &table);
+                    alias.get_or_insert(TableAlias { explicit: true, name, columns: Vec::new(), at: None });
+                }
+                self.read.insert(table);
+            }
             *name = ObjectName::from(parts);
         }
         GO_ON

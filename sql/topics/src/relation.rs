@@ -9,6 +9,7 @@ use crate::decode::schema_header;
 use crate::registry::Schemas;
 use crate::sample::Sample;
 use crate::scan::{Range, read};
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
 use schemas::{SchemaId, Type};
@@ -26,6 +27,38 @@ const SAMPLE_BYTES: usize = 8 << 20;
 pub struct Declared {
     pub columns: Columns,
     pub event_time: EventTime,
+    /// The output columns from which a job makes the key of a result that changes. Version 0.2.0 has stored none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key_columns: Vec<String>,
+    /// The job spreads those keys over this many first partitions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_count: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plain_view: Option<PlainView>,
+}
+
+/// A named query. Its relation has a topic without partitions, which nobody can scan.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PlainView {
+    pub query: String,
+    /// The query's own name for each column of the view.
+    pub selected: Vec<String>,
+}
+
+impl Declared {
+    pub fn of(columns: Columns) -> Declared {
+        let event_time = EventTime::default();
+        Declared { columns, event_time, key_columns: Vec::new(), partition_count: None, plain_view: None }
+    }
+
+    /// The columns that a query can name. A plain view has only the system columns that it selects.
+    pub fn schema(&self) -> SchemaRef {
+        let all = self.columns.schema();
+        if self.plain_view.is_none() {
+            return all;
+        }
+        Schema::new(&all.fields()[..self.columns.fields.len()]).into()
+    }
 }
 
 /// The column that drives a job's windows.
@@ -47,6 +80,8 @@ impl Default for EventTime {
 /// A topic with its columns.
 #[derive(Clone, Debug)]
 pub struct Relation {
+    /// The exact name of the source, sink, view or topic.
+    pub name: String,
     pub topic: Topic,
     pub declared: Declared,
     /// Only the latest record of each key is a row.
@@ -68,17 +103,24 @@ impl Relation {
 pub fn relation(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {
     match stored(broker, name)? {
         None => inferred(broker, client, name),
+        Some((object, declared)) if declared.plain_view.is_some() => {
+            let topic = Topic { name: object.definition.topic, id: [0; 16], partitions: Vec::new() };
+            Ok(Some(Relation { name: object.name, topic, declared, is_view: false, configs: BTreeMap::new() }))
+        }
         Some((object, declared)) => {
             let topic = client.topic(&object.definition.topic).map_err(failure_of)?;
             let configs = configs(client, &topic.name)?;
-            Ok(Some(Relation { topic, declared, is_view: object.definition.kind == Kind::View, configs }))
+            let is_view = object.definition.kind == Kind::View;
+            Ok(Some(Relation { name: object.name, topic, declared, is_view, configs }))
         }
     }
 }
 
 /// The columns of a topic. A declaration counts only if it has that topic's own name.
 pub fn describe(broker: &Broker, topic: &str) -> Result<Columns, Failure> {
-    if let Some((_, declared)) = stored(broker, topic)?.filter(|(object, _)| object.definition.topic == topic) {
+    if let Some((_, declared)) = stored(broker, topic)?.filter(|(object, _)| object.definition.topic == topic)
+        && declared.plain_view.is_none()
+    {
         return Ok(declared.columns);
     }
     let found = inferred(broker, &mut broker.kafka()?, topic)?;
@@ -121,8 +163,8 @@ fn inferred(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<R
         }
         _ => sampled(&schemas, client, &topic)?,
     };
-    let declared = Declared { columns, event_time: EventTime::default() };
-    Ok(Some(Relation { topic, declared, is_view: false, configs }))
+    let declared = Declared::of(columns);
+    Ok(Some(Relation { name: name.to_owned(), topic, declared, is_view: false, configs }))
 }
 
 fn sampled(schemas: &Schemas, client: &mut Client, topic: &Topic) -> Result<Columns, Failure> {

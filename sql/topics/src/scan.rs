@@ -7,6 +7,7 @@
 use crate::broker::{Broker, failure_of};
 use crate::columns::Columns;
 use crate::decode::Decoder;
+use crate::keys::Keys;
 use crate::notices::Notices;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -165,10 +166,37 @@ pub(crate) struct Order {
     pub columns: Columns,
     pub projection: Vec<usize>,
     pub ranges: Vec<Range>,
+    /// The query wants only these keys of a view. A partition can then have several ranges, in ascending order.
+    pub keys: Option<Keys>,
     /// Only the latest record of each key is a row, unless that record is a tombstone.
     pub is_view: bool,
     pub limit: Option<usize>,
     pub meter: Arc<Meter>,
+}
+
+impl Order {
+    /// Like [`read`], without the records of unwanted keys.
+    fn read(
+        &self,
+        ranges: &[Range],
+        visit: &mut impl FnMut(Step<'_>) -> Result<ControlFlow<()>, Failure>,
+    ) -> Result<(), Failure> {
+        let client = &mut self.broker.kafka()?;
+        let Some(keys) = &self.keys else { return read(client, &self.topic, ranges, visit) };
+        let mut is_over = false;
+        for round in ranges.chunk_by(|earlier, later| earlier.partition != later.partition) {
+            read(client, &self.topic, round, &mut |step| match step {
+                Step::Record(.., record) if !record.key.is_some_and(|key| keys.wanted.contains(key)) => {
+                    Ok(ControlFlow::Continue(()))
+                }
+                step => visit(step).inspect(|flow| is_over = flow.is_break()),
+            })?;
+            if is_over {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
@@ -181,6 +209,7 @@ impl TopicScan {
     pub fn new(order: Order, schema: SchemaRef, threads: usize) -> TopicScan {
         let offsets: i64 = order.ranges.iter().map(|range| range.end - range.start).sum();
         order.meter.update(|progress| progress.offsets_total += offsets as u64);
+        let threads = if order.keys.is_some() { 1 } else { threads };
         let lanes = Partitioning::UnknownPartitioning(order.ranges.len().min(threads).clamp(1, LANES_MAX));
         let equivalences = EquivalenceProperties::new(schema);
         let properties = PlanProperties::new(equivalences, lanes, EmissionType::Incremental, Boundedness::Bounded);
@@ -205,7 +234,7 @@ impl ScanLane {
         }
         let order = self.order.clone();
         let mut latest = HashMap::new();
-        read(&mut order.broker.kafka()?, &order.topic, ranges, &mut |step| match step {
+        order.read(ranges, &mut |step| match step {
             Step::Fetched(offsets) => {
                 self.progress.offsets_read += offsets;
                 Ok(self.flush())
@@ -270,6 +299,9 @@ impl DisplayAs for TopicScan {
             format!("offsets=[{}]", offsets.join(", ")),
             format!("columns=[{}]", columns.join(", ")),
         ];
+        if let Some(Keys { wanted, is_indexed }) = &self.order.keys {
+            details.extend([format!("keys={}", wanted.len()), format!("indexed={is_indexed}")]);
+        }
         details.extend(limit.map(|limit| format!("limit={limit}")));
         match format {
             DisplayFormatType::TreeRender => write!(f, "{}", details.join("\n")),

@@ -5,6 +5,7 @@
 
 use crate::broker::{Broker, failure_of};
 use crate::columns::Columns;
+use crate::keys::{EncodeKey, KeySearch};
 use crate::ranges::{Window, window};
 use crate::relation::Relation;
 use crate::scan::{Meter, Order, Range, TopicScan};
@@ -49,6 +50,7 @@ type Bounds = BTreeMap<i32, (i64, i64)>;
 pub(crate) struct Shared {
     pub broker: Broker,
     pub history: Arc<dyn History>,
+    pub encode_key: EncodeKey,
     pub query: Mutex<Query>,
     pub client: Mutex<Option<Client>>,
 }
@@ -110,6 +112,10 @@ impl TopicTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let Relation { topic, declared, is_view, .. } = &*self.relation;
+        if declared.plain_view.is_some() {
+            let message = format!("A query of the system tables cannot also read the view {:?}.", topic.name);
+            return Err(external(Failure::new("0A000", message)));
+        }
         let schema = Arc::new(self.schema.project(&projection)?);
         // The archive comes first, so that its offsets lie below the ends that this query fixes.
         let mut archive = None;
@@ -118,8 +124,14 @@ impl TopicTable {
         }
         let relation = self.relation.clone();
         let conditions = filters.to_vec();
-        let asked = self.shared.ask(move |shared, client| ranges(shared, client, &relation, &conditions));
-        let (topic, mut ranges) = asked.await.map_err(external)?;
+        let asked = self.shared.ask(move |shared, client| {
+            // The index answers first, so that its offsets lie below the ends that this query fixes.
+            let search = KeySearch::start(shared, &relation, &conditions);
+            let (topic, mut ranges) = ranges(shared, client, &relation, &conditions)?;
+            let keys = search.map(|search| search.narrow(shared, &topic, &mut ranges));
+            Ok((topic, ranges, keys))
+        });
+        let (topic, mut ranges, keys) = asked.await.map_err(external)?;
         let mut plans = Vec::new();
         if let Some(Archive { table, next_offsets }) = archive {
             for range in &mut ranges {
@@ -131,7 +143,7 @@ impl TopicTable {
         let broker = self.shared.broker.clone();
         let columns = declared.columns.clone();
         let meter = lock(&self.shared.query).meter.clone();
-        let order = Order { broker, topic, columns, projection, ranges, is_view: *is_view, limit, meter };
+        let order = Order { broker, topic, columns, projection, ranges, keys, is_view: *is_view, limit, meter };
         plans.push(Arc::new(TopicScan::new(order, schema, state.config().target_partitions())));
         UnionExec::try_new(plans)
     }

@@ -6,15 +6,17 @@
 //! A job commits atomically, so a kill is its only way to stop.
 
 use super::Worker;
+use super::lookups::{self, Asked, Views};
 use super::places::Signal;
 use super::process::{Child, Death, Event};
 use crate::link::{News, Order, Role};
-use sql_api::job::{Assignment, Assignments, End, HEARTBEAT_MS, Heartbeat, Report, Status};
+use sql_api::job::{Assignment, Assignments, End, HEARTBEAT_MS, Heartbeat, Kind, Report, Status};
+use sql_api::lookup::Locations;
 use sql_api::worker::Secret;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 /// A job fails when its memory runs out this often within [`STRIKE_MEMORY`].
 const STRIKES_MAX: usize = 3;
@@ -51,6 +53,7 @@ struct Jobs {
     /// The recent deaths from lack of memory.
     strikes: Vec<(Key, Instant)>,
     ended: Arc<Notify>,
+    views: watch::Sender<Views>,
 }
 
 /// Returns only if the broker refuses the login of a worker on another machine before accepting it once.
@@ -59,6 +62,7 @@ pub async fn beat(worker: Arc<Worker>) -> Result<(), String> {
     let instance = u64::from_be_bytes(super::random()) >> 11;
     let path = format!("/v1/sql/workers/{}/heartbeat", topics::escape(&worker.launch.name));
     let mut jobs = Jobs::default();
+    tokio::spawn(lookups::poll(worker.clone(), jobs.views.subscribe()));
     let mut was_accepted = false;
     let mut last_complaint = None;
     loop {
@@ -118,16 +122,21 @@ impl Jobs {
         let assigned: BTreeMap<Key, Assignment> = assignments.jobs.into_iter().map(by_key).collect();
         // The broker has now heard of every end in `Job::end`.
         self.running.retain(|key, job| job.end.is_none() && assigned.contains_key(key));
+        self.views.send_modify(|views| views.retain(|key, _| self.running.contains_key(key)));
         for (key, assignment) in assigned {
             if let Some(job) = self.running.get(&key) {
                 job.token.send_replace(assignment.grant.token);
             } else if self.running.len() < worker.launch.limits.jobs_max as usize {
                 let (token, tokens) = watch::channel(assignment.grant.token.clone());
                 let (reporter, progress) = watch::channel(Progress::default());
+                let (requests, lookups) = mpsc::channel(1);
+                if assignment.kind == Kind::View {
+                    self.views.send_modify(|views| _ = views.insert(key.clone(), requests));
+                }
                 let worker = worker.clone();
                 let ended = self.ended.clone();
                 tokio::spawn(async move {
-                    if let Some(outcome) = run(&worker, assignment, tokens, &reporter).await {
+                    if let Some(outcome) = run(&worker, assignment, tokens, lookups, &reporter).await {
                         reporter.send_modify(|progress| progress.outcome = Some(outcome));
                         ended.notify_one();
                     }
@@ -156,6 +165,7 @@ async fn run(
     worker: &Worker,
     Assignment { name, id, kind, grant }: Assignment,
     mut tokens: watch::Receiver<Secret>,
+    mut lookups: mpsc::Receiver<Asked>,
     reporter: &watch::Sender<Progress>,
 ) -> Option<Outcome> {
     let crashed = |reason| Outcome::Ended(End::Crashed(reason));
@@ -164,9 +174,16 @@ async fn run(
         Ok((child, _)) => child,
         Err(error) => return Some(crashed(format!("The SQL worker cannot start the job: {error}."))),
     };
+    let mut asked = BTreeMap::<u64, oneshot::Sender<Locations>>::new();
     let outcome = loop {
         let event = tokio::select! {
             event = child.next() => event,
+            Some((request, answer)) = lookups.recv() => {
+                asked.retain(|_, answer| !answer.is_closed());
+                asked.insert(request.request_id, answer);
+                child.order(&Order::Locate(request)).await;
+                continue;
+            }
             renewal = tokens.changed() => {
                 if renewal.is_err() {
                     break None;
@@ -178,6 +195,12 @@ async fn run(
         };
         match event {
             Event::News(News::Status(status)) => reporter.send_modify(|progress| progress.status = Some(status)),
+            Event::News(News::Located(located)) => {
+                if let Some(answer) = asked.remove(&located.request_id) {
+                    // The lookup may have timed out.
+                    let _ = answer.send(located.found);
+                }
+            }
             Event::News(News::End(end)) => break Some(Outcome::Ended(end)),
             Event::Signal(Signal::OverBudget) => break Some(Outcome::OutOfMemory(explain(&Death::Budget))),
             Event::Exited => {

@@ -7,6 +7,7 @@
 mod jobs;
 mod lobby;
 mod logins;
+mod lookups;
 mod places;
 mod process;
 mod queries;

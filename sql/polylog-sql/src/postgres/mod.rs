@@ -5,6 +5,7 @@
 //! Invariant: an error does not abort a transaction, because a transaction has no effect.
 //! Source: PostgreSQL's manual, "Message Flow".
 
+mod copy;
 mod numeric;
 mod parameters;
 mod portal;
@@ -43,12 +44,18 @@ const ANNOUNCED: [&str; 10] = [
     "TimeZone",
 ];
 
+const BUFFERED: &str = "psql shows a result only at its end. To see rows as they come, write \
+                        COPY (SUBSCRIBE ...) TO STDOUT, or use \\set FETCH_COUNT 1 with SELECT ... EMIT CHANGES";
+const NOT_UNDONE: &str = "Each INSERT commits by itself, so ROLLBACK has not undone the inserted rows.";
+
 struct Connection<'a> {
     session: &'a mut Session,
     output: Output,
     statements: HashMap<String, Prepared>,
     portals: HashMap<String, Portal>,
     is_in_transaction: bool,
+    /// An `INSERT` has succeeded since `BEGIN`.
+    has_inserted: bool,
 }
 
 /// Serves a client until the client leaves.
@@ -60,8 +67,14 @@ pub fn serve(session: &mut Session, settings: &[(String, String)], client: UnixS
     let mut input = BufReader::new(client.try_clone()?);
     let statements = HashMap::new();
     let portals = HashMap::new();
-    let mut connection =
-        Connection { session, output: Output::new(client), statements, portals, is_in_transaction: false };
+    let mut connection = Connection {
+        session,
+        output: Output::new(client),
+        statements,
+        portals,
+        is_in_transaction: false,
+        has_inserted: false,
+    };
     connection.announce();
     connection.ready();
 
@@ -139,6 +152,9 @@ impl Connection<'_> {
         for text in texts {
             self.session.begin();
             let plan = self.session.plan(self.session.parse(text)?)?;
+            if matches!(&plan, Plan::Subscribe(subscription) if subscription.limit.is_none()) {
+                self.session.catalog.notice(BUFFERED.to_owned());
+            }
             let portal = Portal::new(plan, None, Vec::new())?;
             if portal.has_rows() {
                 portal.describe(&mut self.output.bytes);
@@ -183,16 +199,28 @@ impl Connection<'_> {
             let prepared = self.statements.get_mut(name).ok_or_else(|| no_statement(name))?;
             return prepared.describe(self.session, &mut self.output.bytes);
         }
-        self.portals.get(name).ok_or_else(|| no_portal(name))?.describe(&mut self.output.bytes);
+        match self.portals.get(name) {
+            Some(portal) => portal.describe(&mut self.output.bytes),
+            None => {
+                let columns = rows::with_formats(self.session.cursor(name)?.columns.clone(), &[])?;
+                rows::put_description(&mut self.output.bytes, Some(&columns));
+            }
+        }
         Ok(())
     }
 
     fn execute(&mut self, name: &str, rows_max: Option<u64>) -> Result<(), Failure> {
         let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
+        let inserts = matches!(portal.plan(), Some(Plan::Insert(_)));
+        let futile_rollback = match portal.plan() {
+            Some(Plan::Control(control)) if self.has_inserted && control.tag() == "ROLLBACK" => Some(control.clone()),
+            _ => None,
+        };
         match portal.plan() {
-            Some(Plan::Control(Control::Begin)) => self.is_in_transaction = true,
+            Some(Plan::Control(Control::Begin(_))) => self.is_in_transaction = true,
             Some(Plan::Control(Control::End(_))) => {
                 self.is_in_transaction = false;
+                self.has_inserted = false;
                 self.portals.clear();
             }
             Some(Plan::Control(Control::Deallocate(Some(name)))) => {
@@ -201,7 +229,12 @@ impl Connection<'_> {
             Some(Plan::Control(Control::Deallocate(None) | Control::DiscardAll)) => self.statements.clear(),
             _ => {}
         }
+        if let Some(rollback) = futile_rollback {
+            self.session.start(Plan::Control(rollback))?;
+            return Err(Failure::new("0A000", NOT_UNDONE));
+        }
         portal.execute(self.session, rows_max, &mut self.output)?;
+        self.has_inserted |= inserts && self.is_in_transaction;
         self.portals.insert(name.to_owned(), portal);
         Ok(())
     }

@@ -33,11 +33,11 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    pub fn new(statement: Statement, mut oids: Vec<u32>) -> Result<Prepared, Failure> {
-        if let Statement::Query(query) = &statement {
+    pub fn new(mut statement: Statement, mut oids: Vec<u32>) -> Result<Prepared, Failure> {
+        if let Some(query) = statement.query_mut() {
             let mut lists = Vec::new();
             let mut oid_lists = Vec::new();
-            let flow = ast::visit_expressions(&**query, |expr| {
+            let flow = ast::visit_expressions(&*query, |expr| {
                 if let Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } = expr {
                     lists.extend(placeholder(right).and_then(position_of));
                 }
@@ -76,7 +76,12 @@ impl Prepared {
     /// Writes `ParameterDescription` and the description of the rows.
     pub fn describe(&mut self, session: &Session, out: &mut Vec<u8>) -> Result<(), Failure> {
         self.settle_types(session)?;
-        self.promised = session.plan(self.with_typed_placeholders())?.columns();
+        self.promised = match self.statement {
+            Statement::Insert(_) | Statement::Copy(..) | Statement::Declare(..) => None,
+            // A job compiles only with constants.
+            Statement::Subscribe(_) => session.plan(self.replaced(&|at, _| example(self.oids[at], at)))?.columns(),
+            _ => session.plan(self.with_typed_placeholders())?.columns(),
+        };
         let columns = self.promised.clone().map(|columns| rows::with_formats(columns, &[])).transpose()?;
         put_message(out, b't', |body| {
             body.put_u16(self.oids.len() as u16);
@@ -113,7 +118,12 @@ impl Prepared {
         if !self.oids.iter().any(|oid| OPEN_OIDS.contains(oid)) {
             return Ok(());
         }
-        match session.plan(self.with_typed_placeholders()) {
+        let statement = match self.with_typed_placeholders() {
+            insert @ Statement::Insert(_) => insert,
+            mut other => other.query_mut().map_or(Statement::Empty, |query| Statement::Query(Box::new(query.clone()))),
+        };
+        match session.plan(statement) {
+            Ok(Plan::Insert(insert)) => infer(&insert.query.1, &mut self.oids),
             Ok(Plan::Query(query)) => infer(&query.1, &mut self.oids),
             Err(cancelled) if cancelled.code == "57014" => return Err(cancelled),
             // The plan may have failed for lack of a type. Any other cause comes back with the next plan.
@@ -134,14 +144,13 @@ impl Prepared {
 
     fn replaced(&self, replacement: &dyn Fn(usize, &Expr) -> Expr) -> Statement {
         let mut statement = self.statement.clone();
-        if let Statement::Query(query) = &mut statement {
-            let ControlFlow::<std::convert::Infallible>::Continue(()) =
-                ast::visit_expressions_mut(&mut **query, |expr| {
-                    if let Some(position) = placeholder(expr).and_then(position_of) {
-                        *expr = replacement(position, expr);
-                    }
-                    ControlFlow::Continue(())
-                });
+        if let Some(query) = statement.query_mut() {
+            let ControlFlow::<std::convert::Infallible>::Continue(()) = ast::visit_expressions_mut(query, |expr| {
+                if let Some(position) = placeholder(expr).and_then(position_of) {
+                    *expr = replacement(position, expr);
+                }
+                ControlFlow::Continue(())
+            });
         }
         statement
     }
@@ -197,6 +206,21 @@ fn sql_type(kind: Type, scale: usize) -> String {
         other => other.entry().name.to_owned(),
     };
     if kind.is_array { scalar + "[]" } else { scalar }
+}
+
+/// Some value of a parameter's type. With NULL, or with equal values, the optimizer could remove the whole query.
+fn example(oid: u32, position: usize) -> Expr {
+    let kind = Type::from_oid(oid).unwrap_or(Type::TEXT);
+    let number = position % 28 + 1;
+    let value = match kind.scalar {
+        Scalar::Boolean => "true".to_owned(),
+        Scalar::Date | Scalar::Timestamp | Scalar::TimestampTz => format!("2000-01-{number:02} 00:00:00"),
+        Scalar::Time => format!("00:00:{number:02}"),
+        Scalar::Interval => "1 second".to_owned(),
+        _ => number.to_string(),
+    };
+    let value = scalar_constant(kind.scalar, value);
+    if kind.is_array { Expr::Array(ast::Array { elem: vec![value], named: true }) } else { value }
 }
 
 fn constant(oid: u32, format: Format, value: Option<&[u8]>) -> Result<Expr, Failure> {

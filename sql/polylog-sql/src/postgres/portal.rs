@@ -3,11 +3,11 @@
 //!
 //! Owns: the position in the result, and the buffer of answers. Must not know: parameters, the bytes of a value.
 
+use super::copy::CopyOut;
 use super::rows::{self, Column, Format};
 use crate::session::types::Type;
 use crate::session::{Plan, Running, Session};
 use crate::wire::{put_message, put_notice, put_text};
-use datafusion::arrow::array::RecordBatch;
 use sql_api::query::Failure;
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
@@ -47,20 +47,27 @@ impl Output {
     }
 }
 
+pub fn client_gone(_: io::Error) -> Failure {
+    Failure::new("08006", "The client has gone.")
+}
+
 pub struct Portal {
     columns: Option<Vec<Column>>,
     /// The first `Execute` turns the plan into `running`.
     plan: Option<Plan>,
     running: Option<Running>,
-    /// The rows that the client has not fetched from the current batch.
-    unsent: Option<RecordBatch>,
-    notices: Notices,
+    /// The rows travel as the data of `COPY`, which has no description.
+    copy: Option<CopyOut>,
 }
 
 impl Portal {
     /// `promised` holds the columns of an earlier description, by which the client will read the rows.
     pub fn new(plan: Plan, promised: Option<&[(String, Type)]>, formats: Vec<Format>) -> Result<Portal, Failure> {
-        let mut columns = plan.columns();
+        let (mut columns, copy) = match &plan {
+            Plan::Copy(rows, format) => (rows.columns(), Some(CopyOut::new(*format))),
+            other => (other.columns(), None),
+        };
+        let formats = copy.as_ref().map_or(formats, |copy| vec![copy.value_format()]);
         if let (Some(columns), Some(promised)) = (&mut columns, promised) {
             if !columns.iter().map(|(name, _)| name).eq(promised.iter().map(|(name, _)| name)) {
                 // Drivers know these words, and prepare the statement again.
@@ -69,7 +76,7 @@ impl Portal {
             *columns = promised.to_vec();
         }
         let columns = columns.map(|columns| rows::with_formats(columns, &formats)).transpose()?;
-        Ok(Portal { columns, plan: Some(plan), running: None, unsent: None, notices: Notices::default() })
+        Ok(Portal { columns, plan: Some(plan), running: None, copy })
     }
 
     /// `None` once the statement has started.
@@ -78,11 +85,11 @@ impl Portal {
     }
 
     pub fn has_rows(&self) -> bool {
-        self.columns.is_some()
+        self.columns.is_some() && self.copy.is_none()
     }
 
     pub fn describe(&self, out: &mut Vec<u8>) {
-        rows::put_description(out, self.columns.as_deref());
+        rows::put_description(out, self.columns.as_deref().filter(|_| self.has_rows()));
     }
 
     /// Sends rows until the result ends or `rows_max` rows are sent. After an error the caller drops the portal.
@@ -92,31 +99,39 @@ impl Portal {
         rows_max: Option<u64>,
         output: &mut Output,
     ) -> Result<(), Failure> {
+        let columns = self.columns.as_deref().unwrap_or_default();
         if let Some(plan) = self.plan.take() {
             self.running = Some(session.start(plan)?);
-            self.notices = session.catalog.notices();
+            if let Some(copy) = &self.copy {
+                copy.begin(&mut output.bytes, columns);
+            }
         }
         let running = self.running.as_mut().expect("the statement has started");
+        if running.is_subscription {
+            session.lift_time_limit();
+        }
+        let rows_max = rows_max.filter(|_| self.copy.is_none()).unwrap_or(u64::MAX);
         let mut row_count = 0;
-        while rows_max != Some(row_count) {
-            let batch = match self.unsent.take() {
-                Some(batch) => Some(batch),
-                None => session.next_batch(running)?,
-            };
-            output.put_notices(&self.notices);
-            let Some(batch) = batch else {
-                match running.tag(row_count).as_str() {
+        while row_count < rows_max {
+            if running.is_subscription {
+                output.flush().map_err(client_gone)?;
+            }
+            let batch = session.next_rows(running, (rows_max - row_count) as usize);
+            output.put_notices(&running.notices);
+            let Some(batch) = batch? else {
+                let mut tag = running.tag(row_count);
+                if let Some(copy) = self.copy.take() {
+                    copy.end(&mut output.bytes);
+                    tag = format!("COPY {row_count}");
+                }
+                match tag.as_str() {
                     "" => output.put_empty(b'I'),
                     tag => put_message(&mut output.bytes, b'C', |body| put_text(body, tag)),
                 }
                 return Ok(());
             };
-            let count = rows_max.map_or(usize::MAX, |max| (max - row_count) as usize).min(batch.num_rows());
-            rows::send(&batch.slice(0, count), self.columns.as_deref().unwrap_or_default(), output)?;
-            row_count += count as u64;
-            if count < batch.num_rows() {
-                self.unsent = Some(batch.slice(count, batch.num_rows() - count));
-            }
+            rows::send(&batch, columns, &mut self.copy, output)?;
+            row_count += batch.num_rows() as u64;
         }
         output.put_empty(b's');
         Ok(())

@@ -4,8 +4,9 @@
 //! Owns: the bytes of each type. Must not know: the order of messages.
 //! Invariant: a value that does not fit its announced type fails the query, and never turns into null.
 
+use super::copy::CopyOut;
 use super::numeric;
-use super::portal::Output;
+use super::portal::{Output, client_gone};
 use crate::link::size;
 use crate::session::errors::failure_of_arrow;
 use crate::session::json;
@@ -36,7 +37,7 @@ pub enum Format {
 }
 
 pub struct Column {
-    name: String,
+    pub name: String,
     kind: Type,
     format: Format,
 }
@@ -85,7 +86,12 @@ pub fn put_description(out: &mut Vec<u8>, columns: Option<&[Column]>) {
     });
 }
 
-pub fn send(batch: &RecordBatch, columns: &[Column], output: &mut Output) -> Result<(), Failure> {
+pub fn send(
+    batch: &RecordBatch,
+    columns: &[Column],
+    copy: &mut Option<CopyOut>,
+    output: &mut Output,
+) -> Result<(), Failure> {
     let arrays = batch.columns().iter().zip(columns).map(|(array, column)| normalize(array, column.kind));
     let arrays: Vec<ArrayRef> = arrays.collect::<Result<_, _>>().map_err(|error| failure_of_arrow(&error))?;
     for row in 0..batch.num_rows() {
@@ -102,7 +108,10 @@ pub fn send(batch: &RecordBatch, columns: &[Column], output: &mut Output) -> Res
             });
         });
         outcome.inspect_err(|_| output.bytes.truncate(start))?;
-        output.flush_if_full().map_err(|_| Failure::new("08006", "The client has gone."))?;
+        if let Some(copy) = copy {
+            copy.convert_row(&mut output.bytes, start)?;
+        }
+        output.flush_if_full().map_err(client_gone)?;
     }
     Ok(())
 }

@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 #[derive(Clone)]
 pub enum Control {
-    Begin,
+    /// True for `READ ONLY`, and false for `READ WRITE`.
+    Begin(Option<bool>),
     /// `COMMIT` or `ROLLBACK`, as the tag says.
     End(&'static str),
     /// Has only a tag.
@@ -29,6 +30,8 @@ pub enum Control {
     Show(Option<&'static str>),
     /// `None` means all prepared statements.
     Deallocate(Option<String>),
+    /// `None` means all cursors.
+    Close(Option<String>),
     DiscardAll,
 }
 
@@ -58,14 +61,20 @@ pub fn parse(text: &str) -> Result<Option<Control>, Failure> {
     let tokens = tokens.map_err(|error| Failure::new("42601", error.to_string()))?;
     let words: Vec<String> = tokens.into_iter().filter_map(word_of).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let is_read_only = words.iter().find(|word| matches!(**word, "only" | "write")).map(|word| *word == "only");
+    let set_mode = |name: &str| match is_read_only {
+        Some(is_on) => Control::Set { name: name.to_owned(), value: Some(switch(is_on).to_owned()) },
+        None => Control::Nothing("SET"),
+    };
     Ok(Some(match words[..] {
-        ["begin", ..] | ["start", "transaction", ..] => Control::Begin,
+        ["begin", ..] | ["start", "transaction", ..] => Control::Begin(is_read_only),
         ["commit" | "end", ..] => Control::End("COMMIT"),
         ["rollback", ..] if words.contains(&"to") => Control::Nothing("ROLLBACK"),
         ["rollback" | "abort", ..] => Control::End("ROLLBACK"),
         ["savepoint", _] => Control::Nothing("SAVEPOINT"),
         ["release", _, ..] => Control::Nothing("RELEASE"),
-        ["close", "all"] => Control::Nothing("CLOSE CURSOR ALL"),
+        ["close", "all"] => Control::Close(None),
+        ["close", name] => Control::Close(Some(name.to_owned())),
         ["unlisten", _] => Control::Nothing("UNLISTEN"),
         ["discard", "all"] => Control::DiscardAll,
         ["discard", _] => Control::Nothing("DISCARD"),
@@ -78,7 +87,8 @@ pub fn parse(text: &str) -> Result<Option<Control>, Failure> {
         ["show", ref name @ ..] => {
             return Ok(settings::known_name(&name.concat()).map(|name| Control::Show(Some(name))));
         }
-        ["set", "transaction", ..] | ["set", "session", "characteristics", ..] => Control::Nothing("SET"),
+        ["set", "transaction", ..] => set_mode(settings::READ_ONLY),
+        ["set", "session", "characteristics", ..] => set_mode(settings::READ_ONLY_DEFAULT),
         ["set", "session" | "local", ref rest @ ..] | ["set", ref rest @ ..] => parse_set(rest)?,
         _ => return Ok(None),
     }))
@@ -87,29 +97,29 @@ pub fn parse(text: &str) -> Result<Option<Control>, Failure> {
 /// Names the alternative before a parser stumbles over a statement that would be refused anyway.
 pub fn refuse_writes(text: &str) -> Result<(), Failure> {
     let (code, message) = match first_word(text).as_str() {
-        "insert" | "update" | "delete" | "merge" | "truncate" => {
-            ("25006", "SQL only reads topics. Publish with a client, or write a query's rows with CREATE SINK.")
+        "update" | "delete" | "merge" | "truncate" => {
+            ("25006", "A topic's records never change. INSERT a table's new row, or its _key with a NULL _value.")
         }
-        "copy" => {
-            ("42501", "COPY is not available, because a session has no files. Use SELECT, such as with psql --csv.")
-        }
-        "create" | "drop" | "alter" => {
-            ("0A000", "Write SOURCE, SINK or MATERIALIZED VIEW as the second word. Every topic is already a table.")
-        }
-        "show" => ("42704", "SHOW knows JOBS, SOURCES, TABLES, CREATE SINK name, and the settings of SHOW ALL."),
+        "create" | "drop" | "alter" => (
+            "0A000",
+            "Write VIEW, SOURCE, SINK or MATERIALIZED VIEW as the second word. Every topic is already a table.",
+        ),
+        "show" => ("42704", "SHOW knows JOBS, SOURCES, TABLES, VIEWS, CREATE SINK name, and the settings of SHOW ALL."),
         _ => return Ok(()),
     };
     Err(Failure::new(code, message))
 }
 
 pub fn unsupported() -> Failure {
-    Failure::new("0A000", "This statement is not supported. Use SELECT, EXPLAIN, DESCRIBE, SHOW or CREATE SINK.")
+    Failure::new("0A000", "This statement is not supported. Use SELECT, SUBSCRIBE, INSERT, EXPLAIN, SHOW or CREATE.")
 }
 
 impl Control {
     pub fn tag(&self) -> &'static str {
         match self {
-            Control::Begin => "BEGIN",
+            Control::Begin(_) => "BEGIN",
+            Control::Close(None) => "CLOSE CURSOR ALL",
+            Control::Close(Some(_)) => "CLOSE CURSOR",
             Control::End(tag) | Control::Nothing(tag) => tag,
             Control::Set { .. } => "SET",
             Control::Reset(_) => "RESET",
@@ -142,11 +152,17 @@ impl Control {
                 let (names, values): (Vec<&str>, Vec<&str>) = settings.all().unzip();
                 columns.extend([names, values]);
             }
-            Control::Begin | Control::End(_) | Control::Nothing(_) | Control::Deallocate(_) => {}
+            Control::Begin(Some(is_on)) => settings.set(settings::READ_ONLY, Some(switch(*is_on)))?,
+            Control::End(_) => settings.end_transaction(),
+            Control::Begin(None) | Control::Close(_) | Control::Nothing(_) | Control::Deallocate(_) => {}
         }
         let columns = columns.into_iter().map(|texts| Arc::new(StringArray::from(texts)) as ArrayRef).collect();
         Ok(self.schema().map(|schema| RecordBatch::try_new(schema, columns).expect("the columns follow the schema")))
     }
+}
+
+fn switch(is_on: bool) -> &'static str {
+    if is_on { "on" } else { "off" }
 }
 
 fn parse_set(words: &[&str]) -> Result<Control, Failure> {

@@ -6,6 +6,7 @@
 //! Invariant: only a query reaches DataFusion's planner, so no statement touches a file or an option of the engine.
 
 pub mod control;
+pub mod cursors;
 pub mod errors;
 pub mod json;
 pub mod rewrite;
@@ -14,9 +15,11 @@ pub mod split;
 pub mod types;
 
 use crate::link::{self, News, Start};
-use crate::statements::{self, Command};
-use crate::system_tables;
+use crate::sink::{Subscription, encode_key};
+use crate::statements::{self, Command, Insert, PlannedInsert, Subscribe};
+use crate::{system_tables, views};
 use control::Control;
+use cursors::{Cursor, Declare, Fetch};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -32,17 +35,22 @@ use futures::{FutureExt, StreamExt};
 use settings::Settings;
 use sql_api::query::Failure;
 use sql_api::worker::Limits;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::{Arc, Barrier};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
-use topics::{Broker, Catalog};
+use topics::{Broker, Catalog, Notices};
 
 /// Each further thread splits the memory pool further.
 const THREADS_MAX: usize = 4;
 
 /// Every thread's stack counts towards the session's memory.
 const THREAD_STACK_BYTES: usize = 4 << 20;
+
+/// A century stands for no limit, and overflows no clock.
+const UNLIMITED_MS: u64 = 100 * 365 * 86_400_000;
 
 /// The session's side of the link to the front process.
 #[derive(Clone)]
@@ -53,12 +61,16 @@ pub struct Front {
 }
 
 pub struct Session {
+    /// A random number.
+    pub id: u64,
     pub settings: Settings,
     pub catalog: Arc<Catalog>,
     context: SessionContext,
+    /// The cursors go before the runtime, which waits for their threads when it is dropped.
+    cursors: HashMap<String, Rc<Cursor>>,
     runtime: Runtime,
     front: Front,
-    limits: Limits,
+    pub limits: Limits,
     is_busy: bool,
 }
 
@@ -68,6 +80,30 @@ pub enum Statement {
     Control(Control),
     Command(Rc<Command>),
     Query(Box<ast::Statement>),
+    Subscribe(Subscribe),
+    Insert(Insert),
+    /// Holds a query or a subscription, and so does `Declare`.
+    Copy(Box<Statement>, CopyFormat),
+    Declare(Box<Statement>, Declare),
+    Fetch {
+        name: String,
+        count: usize,
+    },
+}
+
+/// The options of `COPY … TO STDOUT`.
+#[derive(Clone, Copy, Default)]
+pub struct CopyFormat {
+    pub encoding: CopyEncoding,
+    pub has_header: bool,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum CopyEncoding {
+    #[default]
+    Text,
+    Csv,
+    Binary,
 }
 
 /// A statement that is ready to run.
@@ -76,14 +112,24 @@ pub enum Plan {
     Control(Control),
     Command(Rc<Command>),
     Query(Box<(SessionState, LogicalPlan)>),
+    Subscribe(Box<Subscription>),
+    Insert(Box<PlannedInsert>),
+    Copy(Box<Plan>, CopyFormat),
+    Declare(Box<Plan>, Declare),
+    Fetch(Fetch),
 }
 
 /// A statement that has started.
+#[derive(Default)]
 pub struct Running {
+    /// The rows come as records arrive, so none may wait in a buffer.
+    pub is_subscription: bool,
+    pub notices: Notices,
     /// A query has no tag of its own, because its tag counts the rows.
     tag: Option<String>,
     ready: Option<RecordBatch>,
     stream: Option<SendableRecordBatchStream>,
+    fetch: Option<Fetch>,
 }
 
 impl Session {
@@ -114,10 +160,11 @@ impl Session {
         config.options_mut().execution.time_zone = Some("UTC".to_owned());
         let context = SessionContext::new_with_config_rt(config, environment);
         continuous::register(&context);
-        let catalog = Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker))));
+        let catalog = Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker)), encode_key));
         let settings = Settings::new(&start.grant);
         system_tables::register(&context, &start.grant, catalog.clone()).map_err(failure)?;
-        Ok(Session { settings, catalog, context, runtime, front, limits, is_busy: false })
+        let id = RandomState::new().hash_one(std::process::id());
+        Ok(Session { id, settings, catalog, context, cursors: HashMap::new(), runtime, front, limits, is_busy: false })
     }
 
     /// Starts the clock of a statement. The front accepts a cancellation from now until [`Session::rest`].
@@ -126,6 +173,12 @@ impl Session {
             self.front.cancellation.send_replace(None);
         }
         let ms_max = self.settings.statement_timeout_ms().unwrap_or(u64::MAX).min(self.limits.query_ms_max);
+        (self.front.tell)(News::Busy { ms_max });
+    }
+
+    /// A subscription mostly waits, so only the client's own `statement_timeout` limits its time.
+    pub fn lift_time_limit(&self) {
+        let ms_max = self.settings.statement_timeout_ms().unwrap_or(u64::MAX).min(UNLIMITED_MS);
         (self.front.tell)(News::Busy { ms_max });
     }
 
@@ -144,6 +197,9 @@ impl Session {
         if let Some(command) = statements::parse(text)? {
             return Ok(Statement::Command(Rc::new(command)));
         }
+        if let Some(statement) = statements::parse_around_query(text)? {
+            return Ok(statement);
+        }
         control::refuse_writes(text)?;
         let parsed = continuous::parse(text).map_err(errors::failure_of_refusal)?;
         match parsed.into_iter().next() {
@@ -159,39 +215,86 @@ impl Session {
             Statement::Empty => Ok(Plan::Empty),
             Statement::Control(control) => Ok(Plan::Control(control)),
             Statement::Command(command) => Ok(Plan::Command(command)),
-            Statement::Query(query) => self.wait(self.plan_query(*query).boxed_local()),
+            Statement::Query(query) => Ok(Plan::Query(Box::new(self.wait(self.plan_query(*query).boxed_local())?))),
+            Statement::Subscribe(subscribe) => {
+                let planned = subscribe.plan(&self.catalog, self.limits.child_memory_bytes_max / 3);
+                Ok(Plan::Subscribe(Box::new(self.wait(planned.boxed_local()).map_err(errors::failure_of_command)?)))
+            }
+            Statement::Insert(insert) => Ok(Plan::Insert(Box::new(self.wait(insert.plan(self).boxed_local())?))),
+            Statement::Copy(rows, format) => Ok(Plan::Copy(Box::new(self.plan(*rows)?), format)),
+            Statement::Declare(rows, declare) => Ok(Plan::Declare(Box::new(self.plan(*rows)?), declare)),
+            Statement::Fetch { name, count } => {
+                Ok(Plan::Fetch(Fetch { cursor: self.cursor(&name)?, rows_left: count }))
+            }
         }
     }
 
     pub fn start(&mut self, plan: Plan) -> Result<Running, Failure> {
-        match plan {
-            Plan::Empty => Ok(Running { tag: Some(String::new()), ready: None, stream: None }),
+        let (tag, ready) = match plan {
+            Plan::Query(query) => return self.start_query(*query),
+            Plan::Copy(rows, _) => return self.start(*rows),
+            Plan::Fetch(fetch) => return fetch.start(),
+            Plan::Subscribe(subscription) => {
+                let _runtime = self.runtime.enter();
+                let notices = self.catalog.notices();
+                let stream = Some(subscription.start(self.catalog.broker().clone(), notices.clone()));
+                return Ok(Running { stream, notices, is_subscription: true, ..Running::default() });
+            }
+            Plan::Empty => (String::new(), None),
             Plan::Control(control) => {
-                let ready = control.run(&mut self.settings)?;
-                Ok(Running { tag: Some(control.tag().to_owned()), ready, stream: None })
+                match &control {
+                    Control::Close(Some(name)) => _ = self.cursor(name).map(|_| self.cursors.remove(name))?,
+                    Control::Close(None) | Control::DiscardAll => self.cursors.clear(),
+                    Control::End(_) => self.cursors.retain(|_, cursor| cursor.is_held),
+                    _ => {}
+                }
+                (control.tag().to_owned(), control.run(&mut self.settings)?)
             }
             Plan::Command(command) => {
                 self.catalog.begin_query();
                 // A command makes several changes, so a cancellation lets the command finish if it can.
-                let outcome = self.runtime.block_on(command.run(&self.catalog)).map_err(errors::failure_of_command)?;
-                Ok(Running { tag: Some(outcome.tag), ready: outcome.rows, stream: None })
+                let outcome = self.runtime.block_on(command.run(self)).map_err(errors::failure_of_command)?;
+                (outcome.tag, outcome.rows)
             }
-            Plan::Query(query) => {
-                let (state, plan) = *query;
-                let execute = async {
-                    let physical = state.create_physical_plan(&plan).await?;
-                    datafusion::physical_plan::execute_stream(physical, state.task_ctx())
-                };
-                let stream = self.wait(execute.map(|stream| self.checked(stream)).boxed_local())?;
-                Ok(Running { tag: None, ready: None, stream: Some(stream) })
+            Plan::Insert(_) if self.settings.is_read_only() => {
+                return Err(Failure::new("25006", "This transaction is read-only, and so refuses INSERT."));
             }
+            Plan::Insert(insert) => (format!("INSERT 0 {}", insert.run(self)?), None),
+            Plan::Declare(rows, declare) => {
+                self.declare(*rows, declare)?;
+                ("DECLARE CURSOR".to_owned(), None)
+            }
+        };
+        Ok(Running { tag: Some(tag), ready, notices: self.catalog.notices(), ..Running::default() })
+    }
+
+    pub fn start_query(&self, (state, plan): (SessionState, LogicalPlan)) -> Result<Running, Failure> {
+        let execute = async {
+            let physical = state.create_physical_plan(&plan).await?;
+            datafusion::physical_plan::execute_stream(physical, state.task_ctx())
+        };
+        let stream = self.wait(execute.map(|stream| self.checked(stream)).boxed_local())?;
+        Ok(Running { stream: Some(stream), notices: self.catalog.notices(), ..Running::default() })
+    }
+
+    /// Like [`Session::next_batch`], with at most `rows_max` rows. The rest waits for the next call.
+    pub fn next_rows(&self, running: &mut Running, rows_max: usize) -> Result<Option<RecordBatch>, Failure> {
+        if rows_max == 0 {
+            return Ok(None);
         }
+        let Some(batch) = self.next_batch(running)? else { return Ok(None) };
+        let count = batch.num_rows().min(rows_max);
+        running.ready = (count < batch.num_rows()).then(|| batch.slice(count, batch.num_rows() - count));
+        Ok(Some(batch.slice(0, count)))
     }
 
     /// After an error, the statement has ended.
     pub fn next_batch(&self, running: &mut Running) -> Result<Option<RecordBatch>, Failure> {
         if let Some(batch) = running.ready.take() {
             return Ok(Some(batch));
+        }
+        if let Some(fetch) = &mut running.fetch {
+            return fetch.next_batch(self);
         }
         let Some(mut stream) = running.stream.take() else { return Ok(None) };
         // A cancellation drops the future, and the stream with the future.
@@ -201,15 +304,19 @@ impl Session {
         Ok(batch)
     }
 
-    async fn plan_query(&self, mut query: ast::Statement) -> Result<Plan, Failure> {
+    pub async fn plan_query(&self, mut query: ast::Statement) -> Result<(SessionState, LogicalPlan), Failure> {
         self.catalog.begin_query();
         rewrite::name_columns(&mut query);
+        let reads_system_tables = system_tables::are_read_by(&query);
+        if !reads_system_tables {
+            let relations = views::resolve(&self.catalog, &mut query).await?;
+            views::expand(&mut query, &views::tables(&relations))?;
+        }
         rewrite::fill_in_session(&mut query, &self.settings)?;
-        if system_tables::are_read_by(&query) {
+        if reads_system_tables {
             query = system_tables::rewrite(query);
         } else {
             query = rewrite::drop_qualifiers(query);
-            self.catalog.resolve(&mut query).await?;
             continuous::lower(&mut query).map_err(errors::failure_of_refusal)?;
         }
         let state = self.context.state();
@@ -217,7 +324,7 @@ impl Session {
         // A query can still hide a write, as in `SELECT ... INTO`.
         let reads_only = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
         reads_only.verify_plan(&plan).map_err(|_| control::unsupported())?;
-        Ok(Plan::Query(Box::new((state, plan))))
+        Ok((state, plan))
     }
 
     fn wait<T>(&self, work: LocalBoxFuture<'_, Result<T, Failure>>) -> Result<T, Failure> {
@@ -251,11 +358,26 @@ impl Session {
     }
 }
 
+impl Statement {
+    /// The part that can have parameters.
+    pub fn query_mut(&mut self) -> Option<&mut ast::Statement> {
+        match self {
+            Statement::Query(query)
+            | Statement::Subscribe(Subscribe { query, .. })
+            | Statement::Insert(Insert { query, .. }) => Some(query),
+            Statement::Copy(rows, _) | Statement::Declare(rows, _) => rows.query_mut(),
+            Statement::Empty | Statement::Control(_) | Statement::Command(_) | Statement::Fetch { .. } => None,
+        }
+    }
+}
+
 impl Plan {
     /// The names and types of the result. `None` means a statement without rows.
     pub fn columns(&self) -> Option<Vec<(String, types::Type)>> {
         let schema: SchemaRef = match self {
-            Plan::Empty => return None,
+            Plan::Empty | Plan::Insert(_) | Plan::Copy(..) | Plan::Declare(..) => return None,
+            Plan::Fetch(fetch) => return Some(fetch.cursor.columns.clone()),
+            Plan::Subscribe(subscription) => subscription.schema(),
             Plan::Control(control) => control.schema()?,
             Plan::Command(command) => command.schema()?,
             Plan::Query(query) => query.1.schema().inner().clone(),
@@ -268,7 +390,8 @@ impl Plan {
 impl Running {
     /// PostgreSQL's command tag. The tag of an empty statement is empty.
     pub fn tag(&self, row_count: u64) -> String {
-        self.tag.clone().unwrap_or_else(|| format!("SELECT {row_count}"))
+        let verb = if self.fetch.is_some() { "FETCH" } else { "SELECT" };
+        self.tag.clone().unwrap_or_else(|| format!("{verb} {row_count}"))
     }
 }
 

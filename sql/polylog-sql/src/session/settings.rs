@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 /// Clients choose their catalog queries by this version, and `psql` warns about a server that is newer than itself.
 pub const SERVER_VERSION: &str = "14.0";
 
+pub const READ_ONLY: &str = "transaction_read_only";
+pub const READ_ONLY_DEFAULT: &str = "default_transaction_read_only";
+
 /// A longer value is refused.
 const VALUE_BYTES_MAX: usize = 1024;
 
@@ -31,7 +34,7 @@ const SETTINGS: &[(&str, &str, Change)] = &[
     ("DateStyle", "ISO, MDY", Change::Fixed(&["iso"])),
     ("default_table_access_method", "heap", Change::Fixed(&[])),
     ("default_transaction_isolation", "read committed", Change::Fixed(&[])),
-    ("default_transaction_read_only", "off", Change::Free),
+    (READ_ONLY_DEFAULT, "off", Change::Free),
     ("extra_float_digits", "1", Change::Free),
     ("idle_in_transaction_session_timeout", "0", Change::Free),
     ("integer_datetimes", "on", Change::Fixed(&[])),
@@ -48,7 +51,7 @@ const SETTINGS: &[(&str, &str, Change)] = &[
     ("statement_timeout", "0", Change::Free),
     ("TimeZone", "UTC", Change::Fixed(&["etc/utc", "gmt", "z", "0", "+00", "+00:00", "local"])),
     ("transaction_isolation", "read committed", Change::Fixed(&[])),
-    ("transaction_read_only", "off", Change::Free),
+    (READ_ONLY, "off", Change::Free),
 ];
 
 pub struct Settings {
@@ -92,6 +95,15 @@ impl Settings {
 
     pub fn reset(&mut self) {
         self.changed.clear();
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        let value = self.changed.get(READ_ONLY).or(self.changed.get(READ_ONLY_DEFAULT));
+        value.is_some_and(|value| !["off", "false", "no", "0"].iter().any(|off| value.eq_ignore_ascii_case(off)))
+    }
+
+    pub fn end_transaction(&mut self) {
+        self.changed.remove(READ_ONLY);
     }
 
     pub fn statement_timeout_ms(&self) -> Option<u64> {

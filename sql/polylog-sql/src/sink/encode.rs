@@ -10,6 +10,7 @@ use base64::Engine;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::*;
+use datafusion::common::ScalarValue;
 use model::batch::write_header;
 use model::{fanout, varint};
 use schemas::Type;
@@ -65,7 +66,23 @@ pub fn output_columns(schema: &Schema) -> Result<Columns, Failure> {
     Ok(Columns::of(Origin::Declared, Type::Struct(fields)))
 }
 
-fn kind_of(kind: &DataType) -> Option<Type> {
+/// Casts a column to its type of [`arrow_type`].
+pub fn plain(column: &ArrayRef) -> Result<ArrayRef, Failure> {
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
+    let kind = kind_of(column.data_type()).map_or(DataType::Utf8, |kind| arrow_type(&kind));
+    cast_with_options(column, &kind, &strict).map_err(|why| Failure::new("22000", format!("a result: {why}")))
+}
+
+/// The key of the record whose key columns have these values.
+pub fn encode_key(values: &[ScalarValue]) -> Option<Vec<u8>> {
+    let key = values.iter().map(|value| plain(&value.to_array().ok()?).ok()).collect::<Option<_>>()?;
+    let encoder = Encoder { encoding: Encoding::Json, fields: Vec::new(), key: Some(key), system: Default::default() };
+    let mut parts = Parts::default();
+    encoder.write_key(0, &mut parts);
+    Some(parts.key)
+}
+
+pub fn kind_of(kind: &DataType) -> Option<Type> {
     use DataType::*;
     Some(match kind {
         Boolean => Type::Boolean,
@@ -157,11 +174,6 @@ pub struct Parts {
 impl Encoder {
     /// `key` names the columns of the key. The batch's schema has passed [`output_columns`].
     pub fn new(batch: &RecordBatch, key: Option<&[usize]>, encoding: Encoding) -> Result<Encoder, Failure> {
-        let strict = CastOptions { safe: false, ..CastOptions::default() };
-        let plain = |column: &ArrayRef| {
-            let kind = kind_of(column.data_type()).map_or(DataType::Utf8, |kind| arrow_type(&kind));
-            cast_with_options(column, &kind, &strict).map_err(|why| Failure::new("22000", format!("a result: {why}")))
-        };
         let columns = batch.columns().iter().map(plain).collect::<Result<Vec<_>, _>>()?;
         let key = key.map(|key| key.iter().map(|at| columns[*at].clone()).collect());
         let mut encoder = Encoder { encoding, fields: Vec::new(), key, system: Default::default() };
@@ -309,7 +321,7 @@ fn write_float(out: &mut Vec<u8>, value: impl serde::Serialize + Into<f64> + Cop
 }
 
 /// `column` has one of the types of [`arrow_type`].
-fn write_json(out: &mut Vec<u8>, column: &ArrayRef, row: usize) {
+pub fn write_json(out: &mut Vec<u8>, column: &ArrayRef, row: usize) {
     match column.data_type() {
         _ if column.is_null(row) => out.extend_from_slice(b"null"),
         DataType::Boolean => write_serde(out, &column.as_boolean().value(row)),

@@ -7,13 +7,14 @@
 
 mod encode;
 mod hops;
+mod index;
 mod input;
 mod output;
 mod plan;
 mod reader;
 mod state;
+mod subscription;
 
-use crate::statements::path_of;
 use continuous::Stop;
 use output::{Output, Rejection, quoted};
 use reader::{Observer, Reader};
@@ -25,9 +26,11 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime};
 use topics::{Broker, LOST};
 
-pub use encode::{avro_schema, output_columns};
+pub use encode::{Encoder, Parts, avro_schema, encode_key, kind_of, output_columns, plain, write_json};
+pub use index::KeyIndex;
 pub use plan::{Encoding, PlannedInput, Recipe};
 pub use state::is_state;
+pub use subscription::Subscription;
 
 /// An epoch ends early with this much output.
 const PENDING_BYTES_MAX: u64 = 16 << 20;
@@ -51,14 +54,18 @@ fn stopped(stop: Stop) -> Failure {
     Failure::new("54000", stop.to_string())
 }
 
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }
 
-/// The stored job, unless it was dropped or replayed.
+pub fn path_of(name: &str) -> String {
+    format!("/v1/sql/objects/{}", topics::escape(name))
+}
+
+/// The stored job, unless it was dropped, replaced or replayed.
 fn definition(broker: &Broker, name: &str, id: u64) -> Result<Object, Failure> {
     let current = broker.find::<Object>(&path_of(name))?.filter(|object| object.id == id);
-    current.ok_or_else(|| Failure::new(LOST, "The job was dropped or replayed."))
+    current.ok_or_else(|| Failure::new(LOST, "The job was dropped, replaced or replayed."))
 }
 
 struct Driver {
@@ -84,7 +91,7 @@ impl Driver {
         // A process of a replaced job may get here late. Without this check, it would delete its successor's state.
         definition(broker, name, id)?;
         let mut client = broker.kafka()?;
-        let stored = state::load(&mut client, &format!("{name}.state"), id)?;
+        let stored = state::load(&mut client, &format!("{name}.state"), object.state_id.unwrap_or(id))?;
         job.restore(stored.entries).map_err(stopped)?;
         stored.stale_keys.iter().try_for_each(|key| output.forget_state(key))?;
         match &stored.progress {

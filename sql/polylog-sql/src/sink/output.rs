@@ -62,6 +62,17 @@ pub struct Rejection<'a> {
     pub copy_counts: CopyCounts,
 }
 
+impl Rejection<'_> {
+    pub fn place(&self) -> String {
+        match *self {
+            Rejection { topic: Some(topic), partition: Some(partition), offset: Some(offset), .. } => {
+                format!("offset {offset} of {topic}-{partition}")
+            }
+            _ => "a computed row".to_owned(),
+        }
+    }
+}
+
 pub fn quoted(bytes: &[u8]) -> Cow<'_, str> {
     let start = &bytes[..bytes.len().min(QUOTED_BYTES_MAX)];
     match std::str::from_utf8(start) {
@@ -87,7 +98,7 @@ impl Output {
         Ok(Output {
             client,
             producer,
-            job_id: object.id,
+            job_id: object.state_id.unwrap_or(object.id),
             group,
             results,
             errors,
@@ -198,12 +209,7 @@ impl Observer for Output {
 
     fn reject(&mut self, rejection: &Rejection<'_>) -> Result<(), Failure> {
         if self.fails_on_error {
-            let place = match *rejection {
-                Rejection { topic: Some(topic), partition: Some(partition), offset: Some(offset), .. } => {
-                    format!("offset {offset} of {topic}-{partition}")
-                }
-                _ => "a computed row".to_owned(),
-            };
+            let place = rejection.place();
             let reason = rejection.reason;
             return Err(Failure::new(
                 "22000",

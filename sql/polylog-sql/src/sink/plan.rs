@@ -15,6 +15,9 @@ use topics::Declared;
 pub struct Recipe {
     pub query: String,
     pub inputs: Vec<PlannedInput>,
+    /// The plain views that the query reads, by their names in the query, as they were at `CREATE`.
+    #[serde(default)]
+    pub plain_views: BTreeMap<String, Declared>,
     pub is_view: bool,
     /// The output columns that the option `key` has named.
     pub key: Vec<usize>,
@@ -60,13 +63,18 @@ impl Recipe {
     pub fn parse(query: &str) -> Result<Statement, Failure> {
         match <[Statement; 1]>::try_from(continuous::parse(query).map_err(failure_of)?) {
             Ok([statement @ Statement::Query(_)]) => Ok(statement),
-            _ => Err(Failure::new("42601", "a job runs exactly one SELECT")),
+            _ => Err(Failure::new("42601", "this statement needs exactly one SELECT")),
         }
     }
 
     pub async fn compile(&self, state_bytes_max: u64) -> Result<Job, Failure> {
-        let mut statement = Recipe::parse(&self.query)?;
-        topics::respell(&mut statement, self.inputs.iter().map(|input| &input.declared.columns).collect());
+        self.compile_query(Recipe::parse(&self.query)?, state_bytes_max).await
+    }
+
+    /// Compiles `statement` in place of the stored text. A subscription has only a syntax tree, with its parameters.
+    pub async fn compile_query(&self, mut statement: Statement, state_bytes_max: u64) -> Result<Job, Failure> {
+        let tables = self.inputs.iter().map(|input| (&input.name, &input.declared)).chain(&self.plain_views);
+        crate::views::expand(&mut statement, &tables.collect())?;
         let input = |PlannedInput { name, declared, is_view, is_compacted, .. }: &PlannedInput| Input {
             name: name.clone(),
             schema: declared.columns.schema(),

@@ -5,8 +5,10 @@
 //! A statement that is refused for its query or its options creates nothing.
 
 use super::options::{Options, invalid};
-use super::{noun, path_of};
+use super::replace::Replaced;
+use super::{find, noun, path_of};
 use crate::sink::{Encoding, PlannedInput, Recipe, avro_schema, is_state, output_columns};
+use crate::views::{self, Relations};
 use datafusion::arrow::datatypes::Schema;
 use kafka_client::Client;
 use kafka_client::topics::LATEST;
@@ -41,10 +43,37 @@ pub struct NewSource {
 pub struct NewJob {
     pub kind: Kind,
     pub name: String,
-    pub if_not_exists: bool,
+    pub if_exists: IfExists,
     pub options: Options,
     pub query: String,
     pub statement: String,
+}
+
+/// The effect of a `CREATE` whose name is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfExists {
+    Fail,
+    Keep,
+    Replace,
+}
+
+/// The name in a `CREATE`.
+pub enum Name {
+    Free,
+    Kept,
+    Replaced(Box<Object>),
+}
+
+impl IfExists {
+    pub async fn check(self, catalog: &Catalog, kind: Kind, name: &str) -> Result<Name, Failure> {
+        let name = name.to_owned();
+        let check = move |broker: &Broker, _: &mut Client| match self {
+            IfExists::Replace => Ok(find(broker, kind, &name)?.map(Box::new).map_or(Name::Free, Name::Replaced)),
+            _ if is_free(broker, &name, self == IfExists::Keep)? => Ok(Name::Free),
+            _ => Ok(Name::Kept),
+        };
+        catalog.ask(check).await
+    }
 }
 
 /// False if the name is taken and the statement allows that.
@@ -56,12 +85,12 @@ fn is_free(broker: &Broker, name: &str, if_not_exists: bool) -> Result<bool, Fai
     }
 }
 
-fn store(broker: &Broker, name: &str, definition: &Definition) -> Result<(), Failure> {
+pub fn store(broker: &Broker, name: &str, definition: &Definition) -> Result<(), Failure> {
     broker.send::<IgnoredAny>("PUT", &path_of(name), definition)?;
     Ok(())
 }
 
-fn json(plan: &impl serde::Serialize) -> String {
+pub fn json(plan: &impl serde::Serialize) -> String {
     serde_json::to_string(plan).expect("a plan has only texts as keys")
 }
 
@@ -98,7 +127,7 @@ impl NewSource {
             }
         };
         event_time.advances_when_idle = self.options.choice("idle_advance", &["false", "true"])? == "true";
-        let plan = json(&Declared { columns, event_time });
+        let plan = json(&Declared { event_time, ..Declared::of(columns) });
         let statement = self.statement;
         store(broker, &self.name, &Definition { kind: Kind::Source, statement, topic, inputs: Vec::new(), plan })
     }
@@ -146,13 +175,16 @@ impl NewJob {
         let known = ["topic", "key", "format", "partitions", "start", "state_ttl", "on_error", "epoch"];
         self.options.allow_only(&known)?;
         let kind = self.kind;
-        let name = self.name.clone();
-        let if_not_exists = self.if_not_exists;
-        if !catalog.ask(move |broker, _| is_free(broker, &name, if_not_exists)).await? {
-            return Ok(kind);
-        }
-        let relations = catalog.resolve(&mut Recipe::parse(&self.query)?).await?;
-        let mut recipe = self.recipe(&relations)?;
+        let replaced = match self.if_exists.check(catalog, kind, &self.name).await? {
+            Name::Kept => return Ok(kind),
+            Name::Free => None,
+            Name::Replaced(object) => Some(*object),
+        };
+        let relations = views::resolve(catalog, &mut Recipe::parse(&self.query)?).await?;
+        let recipe = NewJob::recipe(&self.options, &relations)?;
+        let recipe = Recipe { query: self.query.clone(), is_view: kind == Kind::View, ..recipe };
+        let options = self.options.clone();
+        let mut recipe = catalog.ask(move |_, client| NewJob::fix_start(&options, client, recipe)).await?;
         let job = recipe.compile(u64::MAX).await?;
         let schema = job.output_schema();
         let columns = output_columns(&schema)?;
@@ -170,11 +202,34 @@ impl NewJob {
             };
             recipe.key = names.split(',').map(position).collect::<Result<_, _>>()?;
         }
-        catalog.ask(move |broker, client| self.store(broker, client, recipe, columns, is_updating)).await?;
+        let key_columns = job.key_columns().into_iter().flatten().map(|at| schema.field(*at).name().clone()).collect();
+        let mut declared = Declared { key_columns, ..Declared::of(columns) };
+        let replaced = match replaced {
+            Some(object) => Some(Replaced::of_job(object, &self, &mut recipe, &job).await?),
+            None => None,
+        };
+        let notices = catalog.notices();
+        let save = move |broker: &Broker, client: &mut Client| {
+            let definition = self.prepare(broker, client, recipe, &mut declared, is_updating)?;
+            match replaced {
+                Some(replaced) => replaced.store(broker, definition, &declared, &notices),
+                None => store(broker, &self.name, &definition),
+            }
+        };
+        catalog.ask(save).await?;
         Ok(kind)
     }
 
-    fn recipe(&self, relations: &BTreeMap<String, Arc<Relation>>) -> Result<Recipe, Failure> {
+    pub fn topic(&self) -> &str {
+        self.options.text("topic").unwrap_or(&self.name)
+    }
+
+    pub fn is_avro(&self) -> Result<bool, Failure> {
+        Ok(self.options.choice("format", &["json", "avro"])? == "avro")
+    }
+
+    /// The plan of a job or a subscription with these options, without its query and its output.
+    pub fn recipe(options: &Options, relations: &Relations) -> Result<Recipe, Failure> {
         let input = |(name, relation): (&String, &Arc<Relation>)| PlannedInput {
             name: name.clone(),
             topic: relation.topic.name.clone(),
@@ -184,33 +239,36 @@ impl NewJob {
             start_offsets: BTreeMap::new(),
             topic_id: relation.topic.id,
         };
-        let epoch_ms = self.options.millis("epoch")?.unwrap_or(1000);
+        let epoch_ms = options.millis("epoch")?.unwrap_or(1000);
         if !EPOCHS_MS.contains(&epoch_ms) {
             return Err(invalid("an epoch lasts from 50 ms to 30 seconds".to_owned()));
         }
+        let (views, topics): (Vec<_>, Vec<_>) = relations.iter().partition(|(_, it)| it.declared.plain_view.is_some());
         Ok(Recipe {
-            query: self.query.clone(),
-            inputs: relations.iter().map(input).collect(),
-            is_view: self.kind == Kind::View,
+            query: String::new(),
+            inputs: topics.into_iter().map(input).collect(),
+            plain_views: views.into_iter().map(|(name, view)| (name.clone(), view.declared.clone())).collect(),
+            is_view: false,
             key: Vec::new(),
             encoding: Encoding::Json,
-            state_ttl_ms: self.options.millis("state_ttl")?,
-            fails_on_error: self.options.choice("on_error", &["skip", "fail"])? == "fail",
+            state_ttl_ms: options.millis("state_ttl")?,
+            fails_on_error: options.choice("on_error", &["skip", "fail"])? == "fail",
             epoch_ms,
             partition_count: None,
         })
     }
 
-    fn store(
-        self,
+    /// Makes the job's topics, and completes its plan.
+    fn prepare(
+        &self,
         broker: &Broker,
         client: &mut Client,
         mut recipe: Recipe,
-        columns: Columns,
+        declared: &mut Declared,
         is_updating: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<Definition, Failure> {
         let name = &self.name;
-        let topic = self.options.text("topic").unwrap_or(&self.name).to_owned();
+        let topic = self.topic().to_owned();
         let errors = format!("{name}.errors");
         let state = format!("{name}.state");
         let inputs: Vec<String> = recipe.inputs.iter().map(|input| input.topic.clone()).collect();
@@ -220,7 +278,7 @@ impl NewJob {
         if topic == errors || topic == state {
             return Err(invalid(format!("the job needs {topic:?} for itself; choose another topic")));
         }
-        let is_avro = self.options.choice("format", &["json", "avro"])? == "avro";
+        let is_avro = self.is_avro()?;
         let partitions = self.options.text("partitions").map(|count| {
             count
                 .parse()
@@ -229,11 +287,12 @@ impl NewJob {
                 .ok_or_else(|| invalid(format!("{count:?} is no count of partitions")))
         });
         let partitions = partitions.transpose()?;
-        self.fix_start(client, &mut recipe)?;
         if topics::first_key(client, &state)?.is_some_and(|key| !is_state(&key)) {
             return Err(invalid(format!("the job would keep its state in {state:?}, which holds other records")));
         }
-        if recipe.is_view && topics::first_key(client, &topic)?.is_some() {
+        // Only a replacement knows its partitions by now, and inherits the topic with its records.
+        let is_inherited = recipe.partition_count.is_some();
+        if recipe.is_view && !is_inherited && topics::first_key(client, &topic)?.is_some() {
             return Err(invalid(format!(
                 "a view needs a topic of its own, but {topic:?} has records; delete that topic"
             )));
@@ -244,7 +303,7 @@ impl NewJob {
         }
         if is_avro {
             let path = format!("/registry/subjects/{}/versions", escape(&format!("{topic}-value")));
-            let request = serde_json::json!({ "schema": avro_schema(&columns).to_string() });
+            let request = serde_json::json!({ "schema": avro_schema(&declared.columns).to_string() });
             let answer: BTreeMap<String, serde_json::Value> = broker.send("POST", &path, &request)?;
             let schema_id = answer.get("id").and_then(|id| id.as_u64()?.try_into().ok());
             let schema_id = schema_id.ok_or_else(|| Failure::new("08P01", "the registry gave the schema no id"))?;
@@ -259,17 +318,18 @@ impl NewJob {
                 client.create_topic_with(name, count, configs).map_err(failure_of)?;
             }
         }
-        if is_updating {
+        if is_updating && !is_inherited {
             recipe.partition_count = Some(client.topic(&topic).map_err(failure_of)?.partitions.len());
         }
-        let plan = [json(&Declared { columns, event_time: EventTime::default() }), json(&recipe)].join("\n");
-        store(broker, name, &Definition { kind: self.kind, statement: self.statement.clone(), topic, inputs, plan })
+        declared.partition_count = recipe.partition_count;
+        let plan = [json(declared), json(&recipe)].join("\n");
+        Ok(Definition { kind: self.kind, statement: self.statement.clone(), topic, inputs, plan })
     }
 
     /// Turns the option `start` into offsets now, so that a job that starts late misses nothing.
-    fn fix_start(&self, client: &mut Client, recipe: &mut Recipe) -> Result<(), Failure> {
-        let time = match self.options.text("start").map(str::to_lowercase).as_deref() {
-            None | Some("earliest") => return Ok(()),
+    pub fn fix_start(options: &Options, client: &mut Client, mut recipe: Recipe) -> Result<Recipe, Failure> {
+        let time = match options.text("start").map(str::to_lowercase).as_deref() {
+            None | Some("earliest") => return Ok(recipe),
             Some("latest") => LATEST,
             Some(text) => match topics::timestamp_of(&text.to_uppercase()) {
                 Some(micros) => (micros / 1000).max(0),
@@ -285,6 +345,6 @@ impl NewJob {
             input.start_offsets = offsets_at(LATEST)?;
             input.start_offsets.extend(offsets_at(time)?.into_iter().filter(|(_, offset)| *offset >= 0));
         }
-        Ok(())
+        Ok(recipe)
     }
 }

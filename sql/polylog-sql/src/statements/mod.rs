@@ -1,14 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The statements that DataFusion does not know: they declare sources, and create, steer and list jobs.
+//! The statements that DataFusion does not know: sources, views and jobs, subscriptions, and `INSERT`.
 //!
 //! Owns: the list of those statements, and the steering through `/v1`. Must not know: the client's protocol.
 //! Invariant: every statement acts with the session's own token, so the broker checks every right.
 
 mod create;
+mod insert;
 mod options;
+mod replace;
 mod show;
+mod subscribe;
 mod syntax;
+mod view;
 
+use crate::session::Session;
+use crate::sink::path_of;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use kafka_client::Client;
@@ -16,14 +22,17 @@ use serde::de::IgnoredAny;
 use show::Listing;
 use sql_api::job::{Kind, Object};
 use sql_api::query::Failure;
-use topics::{Broker, Catalog, escape, failure_of};
+use topics::{Broker, failure_of};
 
-pub use syntax::parse;
+pub use insert::{Insert, PlannedInsert};
+pub use subscribe::Subscribe;
+pub use syntax::{parse, parse_around_query};
 
 #[derive(Clone, Debug)]
 pub enum Command {
     CreateSource(create::NewSource),
     CreateJob(create::NewJob),
+    CreateView(view::NewView),
     Drop {
         kind: Kind,
         name: String,
@@ -53,7 +62,8 @@ impl Command {
         }
     }
 
-    pub async fn run(&self, catalog: &Catalog) -> Result<Outcome, Failure> {
+    pub async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let catalog = &session.catalog;
         let (verb, kind) = match self.clone() {
             Command::Show(listing) => {
                 let rows = listing.rows(catalog).await?;
@@ -64,6 +74,10 @@ impl Command {
                 ("CREATE", Kind::Source)
             }
             Command::CreateJob(job) => ("CREATE", job.create(catalog).await?),
+            Command::CreateView(view) => {
+                view.create(session).await?;
+                ("CREATE", Kind::PlainView)
+            }
             Command::Drop { kind, name, if_exists } => {
                 catalog.ask(move |broker, client| drop_object(broker, client, kind, &name, if_exists)).await?;
                 ("DROP", kind)
@@ -87,15 +101,12 @@ fn keyword(kind: Kind) -> &'static str {
         Kind::Sink => "SINK",
         Kind::View => "MATERIALIZED VIEW",
         Kind::Table => "TABLE",
+        Kind::PlainView => "VIEW",
     }
 }
 
 fn noun(kind: Kind) -> String {
     keyword(kind).to_lowercase()
-}
-
-pub fn path_of(name: &str) -> String {
-    format!("/v1/sql/objects/{}", escape(name))
 }
 
 fn missing(kind: Kind, name: &str) -> Failure {

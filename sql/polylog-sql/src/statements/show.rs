@@ -15,6 +15,7 @@ pub enum Listing {
     Tables,
     Columns(String),
     Sources,
+    PlainViews,
     /// The jobs of one kind, or all jobs.
     Jobs(Option<Kind>),
     Statement(Kind, String),
@@ -26,6 +27,7 @@ impl Listing {
             Listing::Tables => &["name", "kind"],
             Listing::Columns(_) => &["column", "type", "origin"],
             Listing::Sources => &["name", "topic", "owner"],
+            Listing::PlainViews => &["name", "inputs", "owner"],
             Listing::Jobs(_) => &[
                 "name",
                 "kind",
@@ -64,9 +66,14 @@ impl Listing {
                 let sources = objects.into_iter().filter(|object| object.definition.kind == Kind::Source);
                 sources.map(|it| vec![it.name.into(), it.definition.topic.into(), it.owner.into()]).collect()
             }
+            Listing::PlainViews => {
+                let objects = catalog.ask(|broker, _| Catalog::objects(broker)).await?;
+                let views = objects.into_iter().filter(|object| object.definition.kind == Kind::PlainView);
+                views.map(|it| vec![it.name.into(), it.definition.inputs.join(", ").into(), it.owner.into()]).collect()
+            }
             Listing::Jobs(wanted) => {
                 let objects = catalog.ask(|broker, _| Catalog::objects(broker)).await?;
-                let is_wanted = |kind: Kind| wanted.map_or(kind != Kind::Source, |wanted| kind == wanted);
+                let is_wanted = |kind: Kind| wanted.map_or(kind.is_job(), |wanted| kind == wanted);
                 objects.into_iter().filter(|object| is_wanted(object.definition.kind)).map(job).collect()
             }
             Listing::Statement(kind, name) => {
@@ -99,7 +106,7 @@ async fn columns(catalog: &Catalog, name: &str) -> Result<Vec<Vec<ScalarValue>>,
         let origin = if at < columns.fields.len() { &origin } else { "record" };
         vec![field.name().as_str().into(), sql_type(field.data_type()).into(), origin.into()]
     };
-    Ok(columns.schema().fields().iter().enumerate().map(row).collect())
+    Ok(relation.declared.schema().fields().iter().enumerate().map(row).collect())
 }
 
 fn job(Object { name, definition, state, reason, restarts, status, .. }: Object) -> Vec<ScalarValue> {

@@ -3,16 +3,22 @@
 //!
 //! ```text
 //! CREATE SOURCE [IF NOT EXISTS] name [(column type, ..., WATERMARK FOR column AS column - INTERVAL ...)] [WITH (...)]
-//! CREATE {SINK | MATERIALIZED VIEW} [IF NOT EXISTS] name [WITH (...)] AS query [WITH (...)]
+//! CREATE [OR REPLACE] VIEW [IF NOT EXISTS] name [(column, ...)] AS query
+//! CREATE [OR REPLACE] {SINK | MATERIALIZED VIEW} [IF NOT EXISTS] name [WITH (...)] AS query [WITH (...)]
 //! DROP kind [IF EXISTS] name          ALTER kind name {PAUSE | RESUME | REPLAY}
 //! SHOW {JOBS | SOURCES | TABLES}      SHOW CREATE kind name          DESCRIBE name
 //! ```
 //! Source: the statements follow RisingWave's.
 
+mod around_query;
+
+pub use around_query::parse_around_query;
+
 use super::Command;
-use super::create::{NewJob, NewSource};
+use super::create::{IfExists, NewJob, NewSource};
 use super::options::{Options, millis_of};
 use super::show::Listing;
+use super::view::NewView;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use schemas::{Field, Type};
@@ -65,10 +71,16 @@ impl Tokens<'_> {
         let Some(verb) = ["CREATE", "DROP", "ALTER"].into_iter().find(|verb| self.words(&[verb])) else {
             return Ok(None);
         };
+        let replaces = verb == "CREATE" && self.words(&["OR", "REPLACE"]);
+        let if_exists = if replaces { IfExists::Replace } else { IfExists::Fail };
         let Some(kind) = self.kind() else { return Ok(None) };
         Ok(Some(match verb {
+            "CREATE" if kind == Kind::Source && replaces => {
+                return Err(Failure::new("0A000", "a source has no state to keep: drop it, and create it again"));
+            }
+            "CREATE" if kind == Kind::PlainView => Command::CreateView(self.view(if_exists)?),
             "CREATE" if kind == Kind::Source => Command::CreateSource(self.source()?),
-            "CREATE" => Command::CreateJob(self.job(kind)?),
+            "CREATE" => Command::CreateJob(self.job(kind, if_exists)?),
             "DROP" => Command::Drop { kind, if_exists: self.words(&["IF", "EXISTS"]), name: self.name()? },
             _ => {
                 let name = self.name()?;
@@ -86,7 +98,8 @@ impl Tokens<'_> {
         if self.words(&["COLUMNS", "FROM"]) {
             return Ok(Some(Listing::Columns(self.name()?)));
         }
-        let listings: [(&[&str], Listing); 6] = [
+        let listings: [(&[&str], Listing); 7] = [
+            (&["VIEWS"], Listing::PlainViews),
             (&["JOBS"], Listing::Jobs(None)),
             (&["SINKS"], Listing::Jobs(Some(Kind::Sink))),
             (&["MATERIALIZED", "VIEWS"], Listing::Jobs(Some(Kind::View))),
@@ -98,8 +111,12 @@ impl Tokens<'_> {
     }
 
     fn kind(&mut self) -> Option<Kind> {
-        let kinds: [(&[&str], Kind); 3] =
-            [(&["SOURCE"], Kind::Source), (&["SINK"], Kind::Sink), (&["MATERIALIZED", "VIEW"], Kind::View)];
+        let kinds: [(&[&str], Kind); 4] = [
+            (&["SOURCE"], Kind::Source),
+            (&["SINK"], Kind::Sink),
+            (&["MATERIALIZED", "VIEW"], Kind::View),
+            (&["VIEW"], Kind::PlainView),
+        ];
         kinds.into_iter().find(|(words, _)| self.words(words)).map(|(_, kind)| kind)
     }
 
@@ -235,25 +252,51 @@ impl Tokens<'_> {
         })
     }
 
-    fn job(&mut self, kind: Kind) -> Parsed<NewJob> {
-        let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
+    fn if_exists(&mut self, so_far: IfExists) -> IfExists {
+        if so_far == IfExists::Fail && self.words(&["IF", "NOT", "EXISTS"]) { IfExists::Keep } else { so_far }
+    }
+
+    fn view(&mut self, if_exists: IfExists) -> Parsed<NewView> {
+        let if_exists = self.if_exists(if_exists);
+        let name = self.name()?;
+        let mut columns = Vec::new();
+        if self.take(&Token::LParen) {
+            self.list(&Token::RParen, |tokens| tokens.name().map(|name| columns.push(name)))?;
+        }
+        if !self.words(&["AS"]) {
+            return Err(self.expected("AS and a query"));
+        }
+        let query = self.query_until(self.tokens.len())?;
+        Ok(NewView { name, if_exists, columns, query, statement: self.text.trim().to_owned() })
+    }
+
+    fn job(&mut self, kind: Kind, if_exists: IfExists) -> Parsed<NewJob> {
+        let if_exists = self.if_exists(if_exists);
         let name = self.name()?;
         let mut options = self.options()?;
         if !self.words(&["AS"]) {
             return Err(self.expected("AS and a query"));
         }
-        // In a query, a name always follows `WITH`.
+        let query = self.query_until(self.start_of_options())?;
+        options.0.extend(self.options()?.0);
+        let statement = self.text.trim().to_owned();
+        Ok(NewJob { kind, name, if_exists, options, query, statement })
+    }
+
+    /// The position of the next `WITH (`, or the end. In a query, a name always follows `WITH`.
+    fn start_of_options(&self) -> usize {
         let begins_options = |pair: &[TokenWithSpan]| is_word(&pair[0].token, "WITH") && pair[1].token == Token::LParen;
-        let start = self.at;
-        self.at = self.tokens[start..].windows(2).position(begins_options).map_or(self.tokens.len(), |at| start + at);
-        if self.at == start {
+        self.tokens[self.at..].windows(2).position(begins_options).map_or(self.tokens.len(), |at| self.at + at)
+    }
+
+    /// Takes the tokens before the position `end` as a text.
+    fn query_until(&mut self, end: usize) -> Parsed<String> {
+        if end <= self.at {
             return Err(self.expected("a query"));
         }
-        let query = self.byte_at(self.tokens[start].span.start)..self.byte_at(self.tokens[self.at - 1].span.end);
-        options.0.extend(self.options()?.0);
-        let query = self.text[query].to_owned();
-        let statement = self.text.trim().to_owned();
-        Ok(NewJob { kind, name, if_not_exists, options, query, statement })
+        let start = std::mem::replace(&mut self.at, end);
+        Ok(self.text[self.byte_at(self.tokens[start].span.start)..self.byte_at(self.tokens[end - 1].span.end)]
+            .to_owned())
     }
 
     /// The tokenizer counts lines and characters, both from 1.
