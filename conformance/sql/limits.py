@@ -67,7 +67,8 @@ def hostile_statements():
                 ("CREATE EXTERNAL TABLE x STORED AS CSV LOCATION '/etc/passwd'", "0A000", ""),
                 ("SELECT * FROM 'orders/../../../../../etc/passwd'", "42P01", "no topic"),
                 ("SELECT 1 AS a INTO x", "0A000", "not supported"),
-                ("INSERT INTO orders VALUES (1)", "25006", "only reads"),
+                ("INSERT INTO orders (id) VALUES (1)", "42501", "right to write"),
+                ("DELETE FROM orders", "25006", "never change"),
                 ("SET datafusion.runtime.memory_limit = '100G'", "42501", "engine"),
                 ("SELECT 9223372036854775807 + 1", "22003", "out of range"),
             ]:
