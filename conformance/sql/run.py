@@ -14,6 +14,7 @@ import clients
 import flink
 import jobs
 import limits
+import prompt
 import queries
 import rights
 import served
@@ -27,6 +28,7 @@ MODULES = [
     flink,
     jobs,
     limits,
+    prompt,
     queries,
     rights,
     tables,
@@ -37,6 +39,7 @@ MODULES = [
 def main():
     given = read_arguments(__doc__)
     jobs.rounds = given.rounds or jobs.rounds
+    prompt.is_quick = given.quick
     programs, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
     cases = [case for module in MODULES for case in module.cases(programs, absent)]
     try:

@@ -65,4 +65,4 @@ macro_rules! files {
     };
 }
 
-files!(circles columns decoding push_down sinks windows);
+files!(circles columns decoding inserts keys plain_views push_down replacements sinks windows);
