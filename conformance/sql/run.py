@@ -10,6 +10,7 @@ import sys
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+import cdc
 import clients
 import flink
 import jobs
@@ -18,12 +19,14 @@ import prompt
 import queries
 import rights
 import served
+import sources
 import tables
 import workers
 from case import selected
 from runner import read_arguments, run_or_list
 
 MODULES = [
+    cdc,
     clients,
     flink,
     jobs,
@@ -31,6 +34,7 @@ MODULES = [
     prompt,
     queries,
     rights,
+    sources,
     tables,
     workers,
 ]

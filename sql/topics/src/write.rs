@@ -32,7 +32,7 @@ pub fn writer_schema(broker: &Broker, relation: &Relation) -> Result<Option<(u32
         (None, Origin::Registry { schema_id }) => (schema_id, schemas.fetch(SchemaId::Number(schema_id))?.1),
         (None, _) => return Ok(None),
     };
-    Ok(Some((id, found.map_err(|why| Failure::new("0A000", why))?)))
+    Ok(Some((id, found.map_err(|why| Failure::new("0A000", why))?.schema)))
 }
 
 /// Every call blocks. Dropping the writer before its commit discards the records.

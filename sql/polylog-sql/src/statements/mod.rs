@@ -9,6 +9,7 @@ mod insert;
 mod options;
 mod replace;
 mod show;
+mod source;
 mod subscribe;
 mod syntax;
 mod view;
@@ -30,7 +31,7 @@ pub use syntax::{parse, parse_around_query};
 
 #[derive(Clone, Debug)]
 pub enum Command {
-    CreateSource(create::NewSource),
+    CreateSource(source::NewSource),
     CreateJob(create::NewJob),
     CreateView(view::NewView),
     Drop {
@@ -70,7 +71,8 @@ impl Command {
                 return Ok(Outcome { tag: format!("SELECT {}", rows.num_rows()), rows: Some(rows) });
             }
             Command::CreateSource(source) => {
-                catalog.ask(move |broker, client| source.create(broker, client)).await?;
+                let notices = catalog.notices();
+                catalog.ask(move |broker, client| source.create(broker, client, &notices)).await?;
                 ("CREATE", Kind::Source)
             }
             Command::CreateJob(job) => ("CREATE", job.create(catalog).await?),

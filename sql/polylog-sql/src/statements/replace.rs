@@ -129,7 +129,8 @@ fn fence(broker: &Broker, name: &str) -> Result<(), Failure> {
 
 /// The facts about an input on which the job's offsets and state rest.
 fn meaning(PlannedInput { name, topic, declared, is_view, .. }: &PlannedInput) -> impl PartialEq {
-    (name, topic, is_view, declared.columns.envelope, &declared.columns.primary_key, &declared.event_time.column)
+    let Declared { columns, event_time, .. } = declared;
+    (name, topic, is_view, columns.envelope, &columns.primary_key, &event_time.column, &event_time.fields)
 }
 
 fn plan_line<T: DeserializeOwned>(object: &Object, number: usize) -> Result<T, Failure> {

@@ -15,7 +15,6 @@ use records::Records;
 use schemas::{Field, Type};
 use serde::de::IgnoredAny;
 use sql_api::query::Failure;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use topics::{
@@ -108,7 +107,7 @@ async fn writable(catalog: &Catalog, name: &str) -> Result<Arc<Relation>, Failur
             let name = name.to_owned();
             let topic = catalog.ask(move |_, client| client.topic(&name).map_err(failure_of)).await?;
             let declared = Declared::of(Columns::of(Origin::Sample, Type::Struct(Vec::new())));
-            Arc::new(Relation { name: topic.name.clone(), topic, declared, is_view: false, configs: BTreeMap::new() })
+            Arc::new(Relation::of(topic, declared))
         }
         found => found?.ok_or_else(|| Failure::new("42P01", format!("there is no topic or source {name:?}")))?,
     };
