@@ -7,6 +7,7 @@ use crate::broker::{Broker, escape, failure_of};
 use crate::columns::{Columns, Envelope, Origin};
 use crate::inference::Inference;
 use crate::notices::Notices;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,38 @@ use std::collections::BTreeMap;
 pub struct Declared {
     pub columns: Columns,
     pub event_time: EventTime,
+    /// The output columns from which a job makes the key of a result that changes. Version 0.2.0 has stored none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key_columns: Vec<String>,
+    /// The job spreads those keys over this many first partitions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_count: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plain_view: Option<PlainView>,
+}
+
+/// A named query. Its relation has a topic without partitions, which nobody can scan.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PlainView {
+    pub query: String,
+    /// The query's own name for each column of the view.
+    pub selected: Vec<String>,
+}
+
+impl Declared {
+    pub fn of(columns: Columns) -> Declared {
+        let event_time = EventTime::default();
+        Declared { columns, event_time, key_columns: Vec::new(), partition_count: None, plain_view: None }
+    }
+
+    /// The columns that a query can name. A plain view has only the system columns that it selects.
+    pub fn schema(&self) -> SchemaRef {
+        let all = self.columns.schema();
+        if self.plain_view.is_none() {
+            return all;
+        }
+        Schema::new(&all.fields()[..self.columns.fields.len()]).into()
+    }
 }
 
 /// The column that drives a job's windows.
@@ -43,6 +76,8 @@ impl Default for EventTime {
 /// A topic with its columns.
 #[derive(Clone, Debug)]
 pub struct Relation {
+    /// The exact name of the source, sink, view or topic.
+    pub name: String,
     pub topic: Topic,
     pub declared: Declared,
     /// Only the latest record of each key is a row.
@@ -56,6 +91,13 @@ pub struct Relation {
 }
 
 impl Relation {
+    /// A topic under its own name, whose settings are unknown.
+    pub fn of(topic: Topic, declared: Declared) -> Relation {
+        let name = topic.name.clone();
+        let configs = BTreeMap::new();
+        Relation { name, topic, declared, is_view: false, configs, is_partly_sampled: false, notices: Vec::new() }
+    }
+
     pub fn is_compacted(&self) -> bool {
         self.is_view || self.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     }
@@ -81,6 +123,9 @@ impl Relation {
 pub fn relation(broker: &Broker, client: &mut Client, name: &str) -> Result<Option<Relation>, Failure> {
     match stored(broker, name)? {
         None => inferred(broker, client, name, None),
+        Some((object, declared)) if declared.plain_view.is_some() => {
+            Ok(Some(Relation::of(Topic { name: object.name, id: [0; 16], partitions: Vec::new() }, declared)))
+        }
         Some((object, declared)) => declared_relation(client, &object, declared).map(Some),
     }
 }
@@ -100,7 +145,9 @@ pub fn topic_relation(
     // The columns of a change event's row are not the columns of the event.
     let applies = |(object, declared): &(Object, Declared)| {
         let is_debezium = declared.columns.envelope == Envelope::Debezium;
-        object.definition.topic == topic && envelope.is_none_or(|it| (it == Envelope::Debezium) == is_debezium)
+        object.definition.topic == topic
+            && declared.plain_view.is_none()
+            && envelope.is_none_or(|it| (it == Envelope::Debezium) == is_debezium)
     };
     let found = match stored(broker, topic)?.filter(applies) {
         Some((object, declared)) => Some(declared_relation(client, &object, declared)?),
@@ -116,12 +163,10 @@ fn declared_relation(client: &mut Client, object: &Object, declared: Declared) -
     let topic = client.topic(&definition.topic).map_err(failure_of)?;
     let configs = configs(client, &topic.name)?;
     let mut found = Relation {
-        topic,
-        declared,
+        name: name.clone(),
         is_view: definition.kind == Kind::View,
         configs,
-        is_partly_sampled: false,
-        notices: Vec::new(),
+        ..Relation::of(topic, declared)
     };
     // Version 0.2.0 stored no envelope.
     let plan = serde_json::from_str::<serde_json::Value>(definition.plan.lines().next().unwrap_or_default());
@@ -175,8 +220,8 @@ fn inferred(
     let is_partly_sampled = inference.is_partial && columns.origin == Origin::Sample;
     let is_undecided = envelope.is_none() && columns.envelope == Envelope::Append;
     let may_be_compacted = !configs.is_empty() || !inference.has_keyless_record();
-    let declared = Declared { columns, event_time: EventTime::default() };
-    let mut found = Relation { topic, declared, is_view: false, configs, is_partly_sampled, notices: notices.take() };
+    let declared = Declared::of(columns);
+    let mut found = Relation { configs, is_partly_sampled, notices: notices.take(), ..Relation::of(topic, declared) };
     if is_undecided && may_be_compacted {
         found.follow_compaction();
     }

@@ -65,7 +65,7 @@ impl NewSource {
             let text = "the source holds the latest record of each key, like its topic; envelope = 'append' gives all";
             notices.add(text.to_owned());
         }
-        let plan = json(&Declared { columns, event_time });
+        let plan = json(&Declared { event_time, ..Declared::of(columns) });
         let statement = self.statement;
         let topic = topic.name;
         store(broker, &self.name, &Definition { kind: Kind::Source, statement, topic, inputs: Vec::new(), plan })
