@@ -67,6 +67,7 @@ pub struct Fetcher {
     positions: VecDeque<(i32, i64)>,
     /// The last fetch brought records.
     has_backlog: bool,
+    has_passed_gap: bool,
     partition_bytes: i32,
     paused: BTreeSet<i32>,
     ends: BTreeMap<i32, End>,
@@ -87,6 +88,7 @@ impl Fetcher {
             topic,
             positions: positions.into_iter().collect(),
             has_backlog: false,
+            has_passed_gap: false,
             partition_bytes: PARTITION_BYTES,
             paused: BTreeSet::new(),
             ends: BTreeMap::new(),
@@ -266,8 +268,13 @@ impl Fetcher {
         outcome
     }
 
+    /// Whether a walk since the last call has passed offsets whose records compaction has removed.
+    pub fn take_gap(&mut self) -> bool {
+        std::mem::take(&mut self.has_passed_gap)
+    }
+
     fn walk_from<E: From<ClientError>>(
-        &self,
+        &mut self,
         position: &mut i64,
         fetched: &Fetched,
         visit: &mut impl FnMut(i64, &Record<'_>) -> Result<Visit, E>,
@@ -276,6 +283,7 @@ impl Fetcher {
             let CheckedBatch { header, bytes, is_committed } = checked?;
             let damaged = |why: &str| batches::damaged(&self.topic.name, fetched.partition, &header, why);
             let next = header.next_offset().0 as i64;
+            self.has_passed_gap |= header.base_offset.0 as i64 > *position;
             if is_committed && next > *position {
                 let inflated = inflate(&bytes, &header).map_err(|_| damaged("decompression failed"))?;
                 for record in batch::Records::of(&inflated, &header) {
@@ -284,6 +292,7 @@ impl Fetcher {
                     if offset < *position {
                         continue;
                     }
+                    self.has_passed_gap |= offset > *position;
                     let seen = visit(offset, &record)?;
                     if seen == Visit::NotTaken {
                         return Ok(());
@@ -294,6 +303,7 @@ impl Fetcher {
                     }
                 }
             }
+            self.has_passed_gap |= is_committed && next > *position;
             *position = next.max(*position);
         }
         Ok(())

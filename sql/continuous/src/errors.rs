@@ -5,6 +5,7 @@
 
 use datafusion::arrow::error::ArrowError;
 use datafusion::error::DataFusionError;
+use spill::SpillError;
 use std::fmt;
 
 /// The reason that a text is no statement, or that a query cannot run as a job. `Display` gives the user's message.
@@ -46,10 +47,12 @@ impl From<DataFusionError> for Refusal {
 /// The job is in the middle of a change: commit nothing, drop the `Job`, and pause. A restart would stop again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// The state has passed `Options::state_bytes_max`.
+    /// The state has passed the memory of `Options::budget`, and the job may not spill.
     StateFull { bytes_max: u64 },
-    /// The output that waits for the epoch's end has passed its bound: `state_bytes_max`, but at least 64 MiB.
+    /// The output that waits for the epoch's end has passed its bound.
     OutputFull { bytes_max: u64 },
+    /// The state has outgrown the spill files too, or their disk has failed.
+    Spill(SpillError),
     /// The checkpoint has another format or schema, or is damaged. Only a replay helps.
     Mismatch(String),
     /// An operator failed, and no single row is to blame.
@@ -68,6 +71,7 @@ impl fmt::Display for Stop {
                 f,
                 "A few records gave over {bytes_max} bytes of output. Narrow the join's condition or the UNNEST."
             ),
+            Stop::Spill(error) => error.fmt(f),
             Stop::Mismatch(cause) => {
                 write!(f, "The job cannot read its checkpoint: {cause}. A replay of the job builds the state again.")
             }
@@ -81,6 +85,12 @@ impl std::error::Error for Stop {}
 impl From<DataFusionError> for Stop {
     fn from(error: DataFusionError) -> Stop {
         Stop::Failed(cause(&error))
+    }
+}
+
+impl From<SpillError> for Stop {
+    fn from(error: SpillError) -> Stop {
+        Stop::Spill(error)
     }
 }
 

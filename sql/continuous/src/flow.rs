@@ -3,6 +3,9 @@
 //!
 //! Owns: the tags of rows, and the building of batches. Must not know: operators.
 //!
+//! Invariants of rows that change: a flow holds only new rows or only retractions. An update is a retraction and then a
+//! new row, so two rows with one key never exist at the same moment.
+//!
 //! All times inside this crate are microseconds since 1970.
 
 use datafusion::arrow::array::{
@@ -22,8 +25,8 @@ pub(crate) enum Origin {
     },
     /// An aggregate or a join made the row from several records.
     Derived,
-    /// The previous result of a key. The row travels beside the new result, so the output sees what `HAVING` removed.
-    Replaced,
+    /// The row takes back an equal row that came earlier.
+    Retraction,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +36,32 @@ pub(crate) struct Tag {
     pub watermark: i64,
     /// The event time for the output.
     pub time: i64,
+}
+
+/// Whether the rows of a flow come or go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sign {
+    Insert,
+    Retract,
+}
+
+impl Sign {
+    /// The change of a row's count.
+    pub fn change(self) -> i64 {
+        match self {
+            Sign::Insert => 1,
+            Sign::Retract => -1,
+        }
+    }
+
+    /// The tags of computed rows that can change. Such rows have no event time.
+    pub fn tags(self, count: usize) -> Vec<Tag> {
+        let origin = match self {
+            Sign::Insert => Origin::Derived,
+            Sign::Retract => Origin::Retraction,
+        };
+        vec![Tag { origin, ..Tag::derived(0) }; count]
+    }
 }
 
 impl Tag {
@@ -52,6 +81,10 @@ pub(crate) struct Flow {
 impl Flow {
     pub fn new(schema: &SchemaRef, columns: Vec<ArrayRef>, tags: Vec<Tag>) -> Result<Flow, ArrowError> {
         Ok(Flow { batch: assemble(schema, columns, tags.len())?, tags })
+    }
+
+    pub fn sign(&self) -> Sign {
+        if self.tags.first().is_some_and(|tag| tag.origin == Origin::Retraction) { Sign::Retract } else { Sign::Insert }
     }
 
     /// Keeps the rows where `mask` is true.
@@ -82,6 +115,42 @@ pub(crate) fn take(columns: &[ArrayRef], rows: &[u32]) -> Result<Vec<ArrayRef>, 
 /// The values of a column that the compiler has found to be an event time, and so without nulls.
 pub(crate) fn times_of(column: &ArrayRef) -> &[i64] {
     column.as_primitive::<TimestampMicrosecondType>().values()
+}
+
+/// The way from a struct to one of its fields: a position for each level. The empty path is the column itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct FieldPath([Option<u16>; FieldPath::DEPTH_MAX]);
+
+impl FieldPath {
+    pub const DEPTH_MAX: usize = 8;
+
+    /// Also returns the field's type. `None` if there is no such field, or it lies too deep.
+    pub fn find<'a>(mut kind: &'a DataType, names: &[impl AsRef<str>]) -> Option<(FieldPath, &'a DataType)> {
+        let mut path = FieldPath::default();
+        for (level, name) in names.iter().enumerate() {
+            let DataType::Struct(fields) = kind else { return None };
+            let (position, field) = fields.find(name.as_ref())?;
+            *path.0.get_mut(level)? = Some(position.try_into().ok()?);
+            kind = field.data_type();
+        }
+        Some((path, kind))
+    }
+
+    /// The rest of the way, if the way leads through `start`.
+    pub fn after(self, start: FieldPath) -> Option<FieldPath> {
+        let rest = self.0.strip_prefix(&start.0[..start.0.iter().flatten().count()])?;
+        Some(FieldPath(std::array::from_fn(|level| rest.get(level).copied().flatten())))
+    }
+
+    /// `column`, and then the values of each level.
+    pub fn levels(self, column: &ArrayRef) -> impl Iterator<Item = &ArrayRef> {
+        let mut positions = self.0.into_iter().flatten().map(usize::from);
+        std::iter::successors(Some(column), move |outer| outer.as_struct_opt()?.columns().get(positions.next()?))
+    }
+
+    pub fn field_of(self, column: &ArrayRef) -> &ArrayRef {
+        self.levels(column).last().unwrap_or(column)
+    }
 }
 
 /// Builds a batch, which may have no columns. A function's result can differ from its planned type in inner names.
@@ -138,4 +207,25 @@ pub(crate) fn compact(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
 /// The number of rows that an operator emits at once when it multiplies rows: 8,192, or about 4 MiB.
 pub(crate) fn rows_at_once(row_bytes: usize) -> usize {
     ((4 << 20) / row_bytes.max(1)).clamp(1, 8192)
+}
+
+/// The facts about a table's record that its row does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    pub partition: i32,
+    /// The record's own time, in milliseconds since 1970.
+    pub timestamp_ms: i64,
+    /// The record deletes its key, and only the columns of the key have values.
+    pub is_deletion: bool,
+}
+
+impl Version {
+    /// Whether this record replaces a record with the same key that was read before.
+    ///
+    /// A key lies in several partitions after a topic has grown, or if two producers hash keys differently. Partitions
+    /// have no common order, so the later timestamp wins there.
+    pub fn supersedes(self, earlier: Version) -> bool {
+        self.partition == earlier.partition
+            || (self.timestamp_ms, self.partition) > (earlier.timestamp_ms, earlier.partition)
+    }
 }

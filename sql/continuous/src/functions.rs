@@ -6,15 +6,18 @@
 //! `date_bin` and intervals would do the same, but they convert every value to a calendar date or to nanoseconds.
 
 use crate::overflow::CheckedArithmetic;
+use crate::zones::{self, ZonedWindows};
 use datafusion::arrow::array::{ArrayRef, AsArray, ListArray, TimestampMicrosecondArray};
 use datafusion::arrow::buffer::OffsetBuffer;
-use datafusion::arrow::datatypes::{DataType, Field, TimeUnit, TimestampMicrosecondType};
+use datafusion::arrow::compute::try_binary;
+use datafusion::arrow::datatypes::{DataType, Field, Int64Type, TimeUnit, TimestampMicrosecondType};
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::{Result, ScalarValue, exec_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::prelude::SessionContext;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -39,19 +42,29 @@ pub(crate) enum TimeFunction {
     Tumble,
     /// `(time, slide, size)`: the list of the starts of all windows, earliest first.
     Hop,
+    /// `(time, slide, size)`: the start of the last window. In a job's `GROUP BY`, the call stands for all windows.
+    Slice,
+    /// `(time, slide, size, zone)`: like `Hop`, by the clock of a time zone.
+    ZonedStarts,
+    /// `(start, slide, size, zone)`: the end of such a window.
+    ZonedEnd,
     /// `(time, gap)`: the time itself. In a job's `GROUP BY`, the call asks for sessions.
     Session,
-    /// `(time, length)`: the sum.
+    /// `(time, length)`: the sum. The length may be a column.
     Shift,
 }
 
 impl TimeFunction {
-    const ALL: [TimeFunction; 4] = [Self::Tumble, Self::Hop, Self::Session, Self::Shift];
+    const ALL: [TimeFunction; 7] =
+        [Self::Tumble, Self::Hop, Self::Slice, Self::ZonedStarts, Self::ZonedEnd, Self::Session, Self::Shift];
 
     fn name(self) -> &'static str {
         match self {
             TimeFunction::Tumble => "tumble_window_start",
             TimeFunction::Hop => "hop_window_starts",
+            TimeFunction::Slice => "hop_window_slice",
+            TimeFunction::ZonedStarts => "zoned_window_starts",
+            TimeFunction::ZonedEnd => "zoned_window_end",
             TimeFunction::Session => "session_window",
             TimeFunction::Shift => "add_microseconds",
         }
@@ -66,7 +79,14 @@ impl TimeFunction {
             Expr::Literal(ScalarValue::Int64(length), _) => *length,
             _ => None,
         };
-        Some((function, time, lengths.iter().map(length).collect::<Option<_>>()?))
+        Some((function, time, lengths.iter().take(2).map(length).collect::<Option<_>>()?))
+    }
+
+    /// The windows that a call of `ZonedStarts` or `ZonedEnd` names.
+    pub fn zoned_windows(expr: &Expr) -> Option<ZonedWindows> {
+        let Expr::ScalarFunction(call) = expr else { return None };
+        let &[slide, size] = TimeFunction::called_by(expr)?.2.as_slice() else { return None };
+        ZonedWindows::new(call.args.get(3)?.as_literal()?.try_as_str()??, slide, size)
     }
 }
 
@@ -93,6 +113,7 @@ impl ScalarUDFImpl for Registered {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         let mut coerced = vec![DataType::Int64; types.len()];
+        coerced.iter_mut().skip(3).for_each(|zone| *zone = DataType::Utf8);
         match types.first() {
             Some(DataType::Timestamp(_, zone)) => coerced[0] = DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
             _ => return plan_err!("The time of a window must be a TIMESTAMP column"),
@@ -102,7 +123,8 @@ impl ScalarUDFImpl for Registered {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         let time = self.coerce_types(types)?.swap_remove(0);
-        Ok(if self.function == TimeFunction::Hop { DataType::new_list(time, true) } else { time })
+        let is_list = matches!(self.function, TimeFunction::Hop | TimeFunction::ZonedStarts);
+        Ok(if is_list { DataType::new_list(time, true) } else { time })
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -110,23 +132,42 @@ impl ScalarUDFImpl for Registered {
             ColumnarValue::Scalar(ScalarValue::Int64(length)) => *length,
             _ => None,
         };
-        let lengths: Vec<i64> = call.args[1..].iter().map(length).collect::<Option<_>>().unwrap_or_default();
+        let lengths: Vec<i64> = call.args[1..].iter().take(2).map(length).collect::<Option<_>>().unwrap_or_default();
         let column = call.args[0].to_array(call.number_rows)?;
         let times = column.as_primitive::<TimestampMicrosecondType>();
         let mapped = |result: Result<TimestampMicrosecondArray, ArrowError>| -> Result<ArrayRef> {
             Ok(Arc::new(result?.with_data_type(column.data_type().clone())))
         };
+        let listed = |(starts, offsets): (Vec<i64>, OffsetBuffer<i32>)| -> Result<ArrayRef> {
+            let field = Arc::new(Field::new_list_field(column.data_type().clone(), true));
+            Ok(Arc::new(ListArray::try_new(field, offsets, mapped(Ok(starts.into()))?, None)?))
+        };
+        let zoned = |slide, size| match call.args.get(3) {
+            Some(ColumnarValue::Scalar(ScalarValue::Utf8(Some(zone)))) => ZonedWindows::new(zone, slide, size),
+            _ => None,
+        };
         Ok(ColumnarValue::Array(match (self.function, lengths.as_slice()) {
-            (TimeFunction::Tumble, &[size]) if size > 0 => {
+            (TimeFunction::Tumble, &[size]) | (TimeFunction::Slice, &[size, _]) if size > 0 => {
                 mapped(times.try_unary(|time| time.checked_sub(time.rem_euclid(size)).ok_or_else(out_of_range)))?
             }
             (TimeFunction::Shift, &[length]) => {
                 mapped(times.try_unary(|time| time.checked_add(length).ok_or_else(out_of_range)))?
             }
             (TimeFunction::Hop, &[slide, size]) if slide > 0 && (1..=100).contains(&(size / slide)) => {
-                let (starts, offsets) = hop_starts(times, slide, size)?;
-                let field = Arc::new(Field::new_list_field(column.data_type().clone(), true));
-                Arc::new(ListArray::try_new(field, offsets, mapped(Ok(starts.into()))?, None)?)
+                listed(hop_starts(times, slide, size)?)?
+            }
+            (TimeFunction::Shift, []) if call.args.len() == 2 => {
+                let lengths = call.args[1].to_array(call.number_rows)?;
+                let sum = |time: i64, length| time.checked_add(length).ok_or_else(out_of_range);
+                mapped(try_binary(times, lengths.as_primitive::<Int64Type>(), sum))?
+            }
+            (TimeFunction::ZonedStarts, &[slide, size]) if let Some(windows) = zoned(slide, size) => {
+                listed(zoned_starts(times, windows)?)?
+            }
+            (TimeFunction::ZonedEnd, &[slide, size]) if let Some(windows) = zoned(slide, size) => {
+                let mut ends = BTreeMap::new();
+                let mut end = |start| *ends.entry(start).or_insert_with(|| windows.end(start));
+                mapped(Ok(times.iter().map(|start| start.map(&mut end)).collect()))?
             }
             (TimeFunction::Session, &[gap]) if gap > 0 => column.clone(),
             _ => return exec_err!("{} needs constant lengths in microseconds", self.function),
@@ -149,6 +190,28 @@ fn hop_starts(times: &TimestampMicrosecondArray, slide: i64, size: i64) -> Resul
             starts.extend((first..=time).step_by(slide as usize));
         }
         counts.push(starts.len() - before);
+    }
+    Ok((starts, OffsetBuffer::from_lengths(counts)))
+}
+
+fn zoned_starts(times: &TimestampMicrosecondArray, windows: ZonedWindows) -> Result<(Vec<i64>, OffsetBuffer<i32>)> {
+    let mut starts = Vec::new();
+    let mut counts = Vec::with_capacity(times.len());
+    // Neighbouring rows mostly have the same windows.
+    let (mut known_starts, mut known_times) = windows.starts(0);
+    for time in times {
+        let Some(time) = time else {
+            counts.push(0);
+            continue;
+        };
+        if !zones::TIMES_US.contains(&time) {
+            return Err(out_of_range().into());
+        }
+        if !known_times.contains(&time) {
+            (known_starts, known_times) = windows.starts(time);
+        }
+        starts.extend(&known_starts);
+        counts.push(known_starts.len());
     }
     Ok((starts, OffsetBuffer::from_lengths(counts)))
 }

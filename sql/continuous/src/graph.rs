@@ -7,11 +7,12 @@
 //! before its targets see that watermark.
 
 use crate::Stop;
-use crate::checkpoint::{Chunks, Store};
+use crate::checkpoint::{Chunks, Store, to_ipc};
 use crate::errors::cause;
-use crate::flow::{Flow, Origin, assemble, bytes_of, times_of, true_rows};
+use crate::flow::{FieldPath, Flow, Origin, Version, assemble, bytes_of, rows_at_once, times_of, true_rows};
 use crate::internals::Expression;
 use crate::job::{Reject, Rows};
+use crate::zones::ZonedWindows;
 use datafusion::arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::cast;
@@ -19,7 +20,11 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::arrow::temporal_conversions::timestamp_us_to_datetime;
 use datafusion::error::DataFusionError;
+use spill::SpillQueue;
 use std::collections::BTreeSet;
+
+/// A job that may spill keeps this part of its largest output in memory.
+const RESIDENT_OUTPUT_DIVISOR: u64 = 32;
 
 pub(crate) trait Operator: Send {
     /// Takes at least one row from the input with the number `side`.
@@ -33,6 +38,11 @@ pub(crate) trait Operator: Send {
     /// Emits what waits for the end of the epoch.
     fn flush(&mut self, _next: &mut Next) -> Result<(), Stop> {
         Ok(())
+    }
+
+    /// Emits all current rows as new rows. The compiler knows which operators keep their whole result.
+    fn emit_all(&mut self, _next: &mut Next) -> Result<(), Stop> {
+        Err(Stop::Mismatch("the state does not hold the view's rows".to_owned()))
     }
 
     /// `None` if the operator keeps nothing in checkpoints.
@@ -53,7 +63,7 @@ pub(crate) trait Durable {
     fn checkpoint(&mut self, store: &mut Store) -> Result<(), Stop>;
 
     /// Loads all chunks. The operator had advanced to `watermark` before it wrote them.
-    fn restore(&mut self, chunks: Chunks, watermark: i64) -> Result<(), Stop>;
+    fn restore(&mut self, chunks: &mut Chunks, watermark: i64) -> Result<(), Stop>;
 }
 
 pub(crate) struct Node {
@@ -67,7 +77,13 @@ pub(crate) struct Context {
     /// `i64::MIN` until every partition has a record or is idle.
     pub watermark: i64,
     pub now: i64,
+    /// The last time by the clock at which the job had read all its tables to their ends.
+    pub caught_up_at: i64,
+    /// The records of the batch that a table is taking.
+    pub versions: Vec<Version>,
     pub rows: Vec<Rows>,
+    /// The rows that follow `rows`, if the job may spill: a batch in IPC, and one byte that is 1 for a deletion.
+    pub later_rows: Option<SpillQueue>,
     pub rejects: Vec<Reject>,
     /// The records in `rejects`. A record that takes several paths is reported once.
     pub rejected: BTreeSet<Origin>,
@@ -98,6 +114,16 @@ pub(crate) struct Next<'a> {
 }
 
 impl Next<'_> {
+    /// Emits rows of `flow`, each with its number of copies.
+    pub fn emit_copies(&mut self, flow: &Flow, rows: impl Iterator<Item = (usize, usize)>) -> Result<(), Stop> {
+        let rows_max = rows_at_once(bytes_of(&flow.batch) / flow.tags.len().max(1));
+        let mut copies = rows.flat_map(|(row, count)| std::iter::repeat_n(row as u32, count)).peekable();
+        while copies.peek().is_some() {
+            self.emit(flow.take(&copies.by_ref().take(rows_max).collect::<Vec<_>>())?)?;
+        }
+        Ok(())
+    }
+
     /// Recurses only into later nodes.
     pub fn emit(&mut self, flow: Flow) -> Result<(), Stop> {
         if flow.tags.is_empty() {
@@ -114,13 +140,34 @@ impl Next<'_> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TimeColumn {
     pub index: usize,
+    pub path: FieldPath,
     pub shift: i64,
+    /// The values are the starts of such windows. A row is then in time if its window ends after that sum.
+    pub zoned: Option<ZonedWindows>,
 }
 
 impl TimeColumn {
     /// No row that is in time has a lower value from now on.
     pub fn bound(self, watermark: i64) -> i64 {
-        if watermark == i64::MIN { watermark } else { watermark.saturating_add(self.shift) }
+        match self.zoned {
+            _ if watermark == i64::MIN => watermark,
+            Some(windows) => windows.first_open(watermark.saturating_add(self.shift)),
+            None => watermark.saturating_add(self.shift),
+        }
+    }
+
+    pub fn values(self, batch: &RecordBatch) -> &[i64] {
+        times_of(self.path.field_of(batch.column(self.index)))
+    }
+
+    /// Whether each row is in time.
+    fn in_time(self, flow: &Flow) -> BooleanBuffer {
+        let values = self.values(&flow.batch);
+        // The rules of a time zone are slow, so the highest watermark decides for most rows at once.
+        let highest = self.bound(flow.tags.iter().map(|tag| tag.watermark).max().unwrap_or(i64::MIN));
+        BooleanBuffer::collect_bool(values.len(), |row| {
+            values[row] >= highest || values[row] >= self.bound(flow.tags[row].watermark)
+        })
     }
 }
 
@@ -139,7 +186,14 @@ impl Context {
 
     pub fn output(&mut self, rows: Rows) -> Result<(), Stop> {
         self.add_pending(bytes_of(&rows.batch) + size_of_val(&rows.origins[..]))?;
-        self.rows.push(rows);
+        match &mut self.later_rows {
+            Some(later) if self.pending_bytes as u64 > self.pending_bytes_max / RESIDENT_OUTPUT_DIVISOR => {
+                let mut bytes = to_ipc(&rows.batch)?;
+                bytes.push(rows.is_deletion.into());
+                later.push(&bytes)?;
+            }
+            _ => self.rows.push(rows),
+        }
         Ok(())
     }
 
@@ -148,7 +202,7 @@ impl Context {
             origin @ Origin::Record { input, partition, offset } if self.rejected.insert(origin) => {
                 (Some((usize::from(input), partition, offset)), None)
             }
-            Origin::Record { .. } | Origin::Replaced => return Ok(()),
+            Origin::Record { .. } | Origin::Retraction => return Ok(()),
             Origin::Derived => (None, Some(json_of(&flow.batch.slice(row, 1)))),
         };
         let (is_late, reason) = match why {
@@ -160,16 +214,19 @@ impl Context {
         Ok(())
     }
 
+    pub fn reject_late(&mut self, flow: &Flow, row: usize) -> Result<(), Stop> {
+        let time = time_text(flow.tags[row].time);
+        let reason = format!(
+            "The record is late: the watermark had passed its time, {time}. \
+             The record counts only in windows that were still open."
+        );
+        self.reject(flow, row, Why::Late(reason))
+    }
+
     /// Rejects the rows that are late for `column`, and returns the others.
     pub fn in_time(&mut self, flow: Flow, column: TimeColumn) -> Result<Flow, Stop> {
-        let times = times_of(flow.batch.column(column.index));
-        let mask = BooleanBuffer::collect_bool(times.len(), |row| times[row] >= column.bound(flow.tags[row].watermark));
-        for row in (!&mask).set_indices() {
-            let time = time_text(flow.tags[row].time);
-            let reason =
-                format!("The record is late: the watermark had passed its time, {time}, or closed its window.");
-            self.reject(&flow, row, Why::Late(reason))?;
-        }
+        let mask = column.in_time(&flow);
+        (!&mask).set_indices().try_for_each(|row| self.reject_late(&flow, row))?;
         Ok(flow.filter(&BooleanArray::new(mask, None))?)
     }
 

@@ -72,6 +72,10 @@ impl Expression {
         Ok(Expression { physical, name: expr.qualified_name().1, kind: expr.get_type(schema)? })
     }
 
+    pub fn schema_of<'a>(expressions: impl IntoIterator<Item = &'a Expression>) -> SchemaRef {
+        schema_of(expressions.into_iter().map(|expression| (expression.name.as_str(), &expression.kind)))
+    }
+
     /// A function that panics on a value fails like one that returns an error, so one record cannot stop a job forever.
     pub fn evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef> {
         if batch.num_rows() == 0 {
@@ -85,11 +89,12 @@ impl Expression {
 }
 
 /// One call of an aggregate function. The caller evaluates its inputs, so a bad row fails before it reaches any state.
+#[derive(Clone)]
 pub(crate) struct Aggregate {
     function: Arc<AggregateFunctionExpr>,
     /// The arguments, then the keys of `ORDER BY`, then the condition of `FILTER`.
     pub inputs: Vec<Expression>,
-    has_filter: bool,
+    pub has_filter: bool,
     pub state: SchemaRef,
 }
 
@@ -118,6 +123,24 @@ impl Aggregate {
     pub fn layout(&self) -> String {
         let distinct = if self.function.is_distinct() { " distinct" } else { "" };
         format!("{}{distinct}{}", self.function.fun().name(), layout_of(&self.state))
+    }
+
+    pub fn name(&self) -> &str {
+        self.function.fun().name()
+    }
+
+    pub fn is_distinct(&self) -> bool {
+        self.function.is_distinct()
+    }
+
+    /// The inputs without the condition of `FILTER`.
+    pub fn values(&self) -> &[Expression] {
+        &self.inputs[..self.inputs.len() - usize::from(self.has_filter)]
+    }
+
+    /// The state of one group, which takes the columns of [`Aggregate::values`].
+    pub fn accumulator(&self) -> Result<Box<dyn Accumulator>> {
+        self.function.create_accumulator()
     }
 
     /// Whether the function can take a row back, which a frame that loses rows needs.
@@ -153,7 +176,7 @@ pub(crate) fn layout_of(schema: &SchemaRef) -> String {
 
 /// The aggregates of one `GROUP BY`. Their inputs and their states each lie side by side in one list of columns.
 pub(crate) struct Aggregates {
-    calls: Vec<Aggregate>,
+    pub calls: Vec<Aggregate>,
     pub state: SchemaRef,
 }
 
@@ -165,6 +188,11 @@ impl Aggregates {
 
     pub fn inputs(&self) -> impl Iterator<Item = &Expression> {
         self.calls.iter().flat_map(|call| &call.inputs)
+    }
+
+    /// One row with the results for no rows.
+    pub fn empty_results(&self) -> Result<Vec<ArrayRef>> {
+        self.calls.iter().map(|call| call.accumulator()?.evaluate()?.to_array()).collect()
     }
 
     pub fn layout(&self) -> String {

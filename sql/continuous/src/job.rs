@@ -4,12 +4,14 @@
 //! Owns: epochs, and the checks of event times. Must not know: what the operators compute.
 
 use crate::Stop;
-use crate::checkpoint::Checkpoint;
-use crate::flow::{Flow, Origin, Tag};
+use crate::checkpoint::{Checkpoint, Chunks, StateChange, from_ipc};
+use crate::flow::{FieldPath, Flow, Origin, Tag, Version};
 use crate::graph::{Context, Next, Node, Operator, Why, time_text, visit};
 use crate::watermark::{NONE, Saved, Watermarks};
-use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch};
+use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch, TimestampMicrosecondArray};
+use datafusion::arrow::buffer::NullBuffer;
 use datafusion::arrow::datatypes::{SchemaRef, TimestampMicrosecondType};
+use spill::{Budget, SpillMap, SpillQueue};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record further ahead of the clock is rejected, because it would make all later records of its partition late.
@@ -18,8 +20,10 @@ const AHEAD_US_MAX: i64 = 3_600_000_000;
 /// The years 1 to 9999. Other event times are rejected, so no arithmetic on times overflows.
 const TIMES_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
-/// The bound on waiting output when `state_bytes_max` is smaller.
+/// The bound on waiting output when the budget's memory is smaller.
 const PENDING_BYTES_MIN: u64 = 64 << 20;
+/// Output that spills may be this many times larger. It is still bounded, because one transaction must write all of it.
+const SPILLED_OUTPUT_FACTOR: u64 = 4;
 
 /// One input that a job reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,18 +33,20 @@ pub struct Read {
     /// The columns of [`crate::Input::schema`] that each pushed batch must have, in ascending order.
     pub projection: Vec<usize>,
     /// The input is a lookup table. No checkpoint holds it: after each start, push the whole topic before any other
-    /// input, and then its new records. The projection has `_key` and `_value`; a null `_value` deletes its key.
+    /// input, and then its new records.
     pub is_lookup: bool,
 }
 
 /// The results of one epoch, which the driver commits in one transaction with the offsets of all pushed records.
+///
+/// The results can exceed memory, so [`Job::rest_of_epoch`] may give further parts.
 #[derive(Debug, Default)]
 pub struct Epoch {
     /// The output, in order.
     pub rows: Vec<Rows>,
     pub rejects: Vec<Reject>,
     /// Changes of the checkpoint: keys with a value or a tombstone. Empty if nothing has changed.
-    pub state: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub state: Vec<StateChange>,
 }
 
 /// Rows of the output.
@@ -69,12 +75,12 @@ pub struct Reject {
 /// The place where the batches of one input enter.
 pub(crate) struct Entry {
     pub node: usize,
-    /// The position of the event time in the batch. A lookup table has none.
-    pub time: Option<usize>,
+    /// The position of the event time in the batch. A table has none.
+    pub time: Option<(usize, FieldPath)>,
     pub delay_us: i64,
 }
 
-/// A running query. It does no I/O, reads no clock, and is `Send`.
+/// A running query. It does no I/O beyond its spill files, reads no clock, and is `Send`.
 ///
 /// The driver calls [`Job::restore`] and [`Job::set_partitions`] once. In each epoch it then calls [`Job::set_time`],
 /// [`Job::push`] for any number of batches, and [`Job::end_epoch`]. After any [`Stop`] or a failed commit, the driver
@@ -85,7 +91,8 @@ pub struct Job {
     entries: BTreeMap<usize, Entry>,
     output_schema: SchemaRef,
     key_columns: Option<Vec<usize>>,
-    state_bytes_max: u64,
+    description: Description,
+    budget: Budget,
     has_clock: bool,
     context: Context,
     watermarks: Watermarks,
@@ -103,20 +110,41 @@ pub(crate) struct Parts {
     pub watermarks: Watermarks,
     pub output_schema: SchemaRef,
     pub key_columns: Option<Vec<usize>>,
+    pub description: Description,
+}
+
+/// The facts about a plan that `CREATE` asks for.
+#[derive(Default)]
+pub(crate) struct Description {
+    pub notices: BTreeSet<&'static str>,
+    /// The whole plan.
+    pub plan: String,
+    /// Each part of the plan that ends in state, and the settings that shape this state.
+    pub stateful_plans: Vec<String>,
+    /// The node whose state holds a view's whole result, if only stateless operators follow it.
+    pub snapshot: Option<usize>,
 }
 
 impl Job {
-    pub(crate) fn new(parts: Parts, state_bytes_max: u64) -> Job {
-        let Parts { mut nodes, reads, entries, watermarks, output_schema, key_columns } = parts;
+    pub(crate) fn new(parts: Parts, budget: Budget) -> Job {
+        let Parts { mut nodes, reads, entries, watermarks, output_schema, key_columns, description } = parts;
+        let memory_bytes_max = (budget.memory_bytes_max() as u64).max(PENDING_BYTES_MIN);
         let layouts = nodes.iter_mut().filter_map(|node| Some(node.operator.durable()?.layout())).collect();
         let context = Context {
             watermark: NONE,
             now: 0,
+            caught_up_at: i64::MIN,
+            versions: Vec::new(),
+            later_rows: budget.has_disk().then(|| SpillQueue::new(&budget)),
             rows: Vec::new(),
             rejects: Vec::new(),
             rejected: BTreeSet::new(),
             pending_bytes: 0,
-            pending_bytes_max: state_bytes_max.max(PENDING_BYTES_MIN),
+            pending_bytes_max: memory_bytes_max.saturating_mul(if budget.has_disk() {
+                SPILLED_OUTPUT_FACTOR
+            } else {
+                1
+            }),
         };
         Job {
             nodes,
@@ -124,12 +152,13 @@ impl Job {
             entries,
             output_schema,
             key_columns,
-            state_bytes_max,
+            description,
             has_clock: false,
             context,
             saved: watermarks.save(),
             watermarks,
-            checkpoint: Checkpoint::default(),
+            checkpoint: Checkpoint::new(&budget),
+            budget,
             layouts,
         }
     }
@@ -145,20 +174,49 @@ impl Job {
         self.key_columns.as_deref()
     }
 
-    /// Gives the reason if this job cannot continue from the checkpoints of `replaced`, which has the same inputs.
-    pub fn check_continues(&self, replaced: &Job) -> Result<(), String> {
-        if self.layouts != replaced.layouts {
-            return Err("the query keeps another state".to_owned());
+    /// The inputs that the query uses, each once.
+    pub fn reads(&self) -> &[Read] {
+        &self.reads
+    }
+
+    /// The consequences of this query that its author may not expect.
+    pub fn notices(&self) -> impl Iterator<Item = &'static str> {
+        self.description.notices.iter().copied()
+    }
+
+    /// Whether this job may restore the checkpoint of `old`, which reads the same topics. A view must then call
+    /// [`Job::emit_all`]. The error says why not.
+    pub fn check_continues(&self, old: &Job) -> Result<(), String> {
+        let new = &self.description;
+        if self.layouts != old.layouts || new.stateful_plans != old.description.stateful_plans {
+            return Err("the query differs in a step that keeps state, or before such a step".to_owned());
         }
-        if self.key_columns != replaced.key_columns {
-            return Err("the result has another key".to_owned());
+        let is_keyed = self.key_columns.is_some() || old.key_columns.is_some();
+        if is_keyed && new.plan != old.description.plan && new.snapshot.is_none() {
+            return Err("the rows that the job has written cannot be computed again from its state".to_owned());
         }
         Ok(())
     }
 
-    /// The inputs that the query uses, each once.
-    pub fn reads(&self) -> &[Read] {
-        &self.reads
+    /// Whether the job is a view whose state holds its whole result.
+    pub fn can_emit_all(&self) -> bool {
+        self.description.snapshot.is_some()
+    }
+
+    /// Adds the whole result to the next epoch, as if the output were empty. Call it before the first push.
+    pub fn emit_all(&mut self) -> Result<(), Stop> {
+        let Some(at) = self.description.snapshot else { return Ok(()) };
+        visit(&mut self.nodes, 0, at, &mut self.context, |operator, next| operator.emit_all(next))
+    }
+
+    /// Tells that the job has read all its tables to their ends. The job can then forget old deletions.
+    pub fn mark_caught_up(&mut self) {
+        self.context.caught_up_at = self.context.now;
+    }
+
+    /// Whether the input's partitions hold the watermark back.
+    pub fn uses_event_time(&self, input: usize) -> bool {
+        self.watermarks.has_input(input)
     }
 
     /// Announces the partitions `0..count`. Call it before the first push, and again when a topic grows.
@@ -200,7 +258,7 @@ impl Job {
         milliseconds(self.context.watermark)
     }
 
-    /// The memory of the state, with lookup tables.
+    /// The size of the state in memory and in spill files, with lookup tables.
     pub fn state_bytes(&self) -> u64 {
         self.nodes.iter().map(|node| node.operator.state_bytes() as u64).sum()
     }
@@ -211,13 +269,24 @@ impl Job {
     }
 
     /// Takes the next records of one partition: the columns of [`Read::projection`], and each row's offset.
+    /// A table also needs each row's version.
     ///
     /// Bad rows become rejects. Batches of some thousand rows are fastest; the results do not depend on their size.
-    pub fn push(&mut self, input: usize, partition: i32, batch: RecordBatch, offsets: &[i64]) -> Result<(), Stop> {
+    pub fn push(
+        &mut self,
+        input: usize,
+        partition: i32,
+        batch: RecordBatch,
+        offsets: &[i64],
+        versions: &[Version],
+    ) -> Result<(), Stop> {
         let is_read = |read: &Read| read.input == input && read.projection.len() == batch.num_columns();
-        if !self.reads.iter().any(is_read) || offsets.len() != batch.num_rows() {
+        let is_table = self.entries.get(&input).is_some_and(|entry| entry.time.is_none());
+        let lacks_versions = is_table && versions.len() != offsets.len();
+        if !self.reads.iter().any(is_read) || lacks_versions || offsets.len() != batch.num_rows() {
             return Err(Stop::Failed(format!("A batch does not fit the job's input {input}.")));
         }
+        versions.clone_into(&mut self.context.versions);
         let watermark = NONE;
         let time = self.context.now;
         let tag = |&offset| Tag { origin: Origin::Record { input: input as u16, partition, offset }, watermark, time };
@@ -234,10 +303,13 @@ impl Job {
 
     /// Tags each row with its time and its watermark, and rejects the times that must not move a watermark.
     fn stamp(&mut self, input: usize, partition: i32, mut flow: Flow) -> Result<Flow, Stop> {
-        let Entry { time: Some(column), delay_us, .. } = self.entries[&input] else { return Ok(flow) };
-        let Some(times) = flow.batch.column(column).as_primitive_opt::<TimestampMicrosecondType>().cloned() else {
+        let Entry { time: Some((column, path)), delay_us, .. } = self.entries[&input] else { return Ok(flow) };
+        let column = flow.batch.column(column);
+        let Some(times) = path.field_of(column).as_primitive_opt::<TimestampMicrosecondType>() else {
             return Err(Stop::Failed(format!("A batch of the job's input {input} has no event time.")));
         };
+        let nulls = path.levels(column).fold(None, |nulls, level| NullBuffer::union(nulls.as_ref(), level.nulls()));
+        let times = TimestampMicrosecondArray::new(times.values().clone(), nulls);
         let Some(partition) = self.watermarks.partition_mut(input, partition) else {
             flow.tags.iter_mut().zip(&times).for_each(|(tag, time)| tag.time = time.unwrap_or(tag.time));
             return Ok(flow);
@@ -283,19 +355,32 @@ impl Job {
         Ok(Epoch {
             rows: std::mem::take(&mut self.context.rows),
             rejects: std::mem::take(&mut self.context.rejects),
-            state: self.checkpoint.take_changes(),
+            state: self.checkpoint.take_changes()?,
         })
+    }
+
+    /// The next part of the epoch that has ended. Call it until it gives `None`, before the commit and the next push.
+    pub fn rest_of_epoch(&mut self) -> Result<Option<Epoch>, Stop> {
+        let mut part = Epoch { state: self.checkpoint.take_changes()?, ..Epoch::default() };
+        if let Some(later) = &mut self.context.later_rows
+            && let Some([ipc @ .., is_deletion]) = later.pop()?.as_deref()
+        {
+            let batch = from_ipc(ipc)?;
+            part.rows.push(Rows { origins: vec![None; batch.num_rows()], batch, is_deletion: *is_deletion == 1 });
+        }
+        Ok(Some(part).filter(|part| !part.rows.is_empty() || !part.state.is_empty()))
     }
 
     /// Loads the latest value of every key of [`Epoch::state`] that has no tombstone. Call it before the first push.
     ///
     /// Ignores keys without [`crate::STATE_KEY_PREFIX`]; no such keys mean a new job. Fails with [`Stop::Mismatch`].
-    pub fn restore(&mut self, entries: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), Stop> {
-        let Some((saved, operators)) = self.checkpoint.load(entries, &self.layouts)? else { return Ok(()) };
+    pub fn restore(&mut self, mut entries: SpillMap) -> Result<(), Stop> {
+        let Some((saved, operators)) = self.checkpoint.load(&mut entries, &self.layouts)? else { return Ok(()) };
         self.context.watermark = self.watermarks.restore(&saved);
         self.saved = self.watermarks.save();
-        for (durable, chunks) in self.nodes.iter_mut().filter_map(|node| node.operator.durable()).zip(operators) {
-            durable.restore(chunks, self.context.watermark)?;
+        let durables = self.nodes.iter_mut().filter_map(|node| node.operator.durable());
+        for (operator, (durable, places)) in durables.zip(operators).enumerate() {
+            durable.restore(&mut Chunks { entries: &mut entries, operator, places }, self.context.watermark)?;
         }
         self.check_state()
     }
@@ -305,8 +390,9 @@ impl Job {
     }
 
     fn check_state(&self) -> Result<(), Stop> {
-        if self.state_bytes() > self.state_bytes_max {
-            return Err(Stop::StateFull { bytes_max: self.state_bytes_max });
+        let bytes_max = self.budget.memory_bytes_max() as u64;
+        if !self.budget.has_disk() && self.state_bytes() > bytes_max {
+            return Err(Stop::StateFull { bytes_max });
         }
         Ok(())
     }

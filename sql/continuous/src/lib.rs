@@ -21,10 +21,13 @@ mod state;
 mod syntax;
 mod texts;
 mod watermark;
+mod zones;
 
-pub use checkpoint::{STATE_KEY_PREFIX, STATE_VALUE_BYTES_MAX};
+pub use checkpoint::{STATE_KEY_PREFIX, STATE_VALUE_BYTES_MAX, StateChange};
 pub use errors::{Refusal, Stop};
+pub use flow::Version;
 pub use functions::register;
 pub use job::{Epoch, Job, Read, Reject, Rows};
-pub use plan::{Input, Options, compile};
-pub use syntax::{Dialect, duration_us, lower, parse};
+pub use operators::table::Table;
+pub use plan::{Input, Options, compile, not_a_table};
+pub use syntax::{Dialect, duration_us, lookup_tables, lower, parse};

@@ -47,6 +47,10 @@ impl Watermarks {
         Some(self.inputs.get_mut(&input)?.1.entry(partition).or_default())
     }
 
+    pub fn has_input(&self, input: usize) -> bool {
+        self.inputs.contains_key(&input)
+    }
+
     pub fn of_partition(&self, input: usize, partition: i32) -> i64 {
         self.inputs.get(&input).and_then(|(_, partitions)| partitions.get(&partition)).map_or(NONE, |own| own.watermark)
     }

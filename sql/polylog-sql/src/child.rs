@@ -126,7 +126,7 @@ fn perform(start: Start, broker: Broker, front: Front, client: UnixStream) -> io
         Role::Job { name, id, kind } => {
             let mut report = |status: &Status| (front.tell)(News::Status(status.clone()));
             let end = match kind {
-                Kind::Sink | Kind::View => crate::sink::run(&broker, name, *id, &start.limits, &mut report),
+                Kind::Sink | Kind::View => crate::sink::run(&broker, name, *id, &start.budget(), &mut report),
                 Kind::Table => tables::keep(&broker, name, *id, &start.limits, &mut report),
                 Kind::Source | Kind::PlainView => End::Failed("A source or a plain view is not a job.".to_owned()),
             };

@@ -10,6 +10,7 @@
 //! | standard error | a pipe | the log, and the last words of an abort |
 
 use serde::{Deserialize, Serialize};
+use spill::{Budget, Disk};
 use sql_api::job::{End, Kind, Status};
 use sql_api::lookup;
 use sql_api::query::Failure;
@@ -72,6 +73,15 @@ impl Start {
     /// The folder of the namespace's tables, if the child uses tables and they are on a disk.
     pub fn tables_folder(&self) -> Option<&Path> {
         self.grant.tables_url.as_ref()?.strip_prefix("file://").filter(|_| self.uses_tables()).map(Path::new)
+    }
+
+    /// The bounds on the state of a job, or on the tables that a statement reads. The rest of the child's memory holds
+    /// fetches, an epoch's changes, and a query's sorts and joins.
+    pub fn budget(&self) -> Budget {
+        let Limits { child_memory_bytes_max, spill_bytes_max, .. } = self.limits;
+        let disk = (spill_bytes_max > 0).then(|| Disk { folder: self.scratch.clone(), bytes_max: spill_bytes_max });
+        let divisor = if matches!(self.role, Role::Job { .. }) { 3 } else { 5 };
+        Budget::new(child_memory_bytes_max / divisor, disk)
     }
 
     pub fn uses_bucket(&self) -> bool {

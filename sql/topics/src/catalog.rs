@@ -18,6 +18,7 @@ use datafusion::logical_expr::TableType;
 use datafusion::sql::sqlparser::ast::Statement;
 use kafka_client::Client;
 use serde::Deserialize;
+use spill::Budget;
 use sql_api::job::{Kind, Object};
 use sql_api::query::{Failure, Progress};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -36,9 +37,14 @@ pub struct Catalog {
 type LookedUp = (Instant, Option<Arc<Relation>>);
 
 impl Catalog {
-    pub fn new(broker: Broker, history: Arc<dyn History>, encode_key: EncodeKey) -> Catalog {
-        let shared = Shared { broker, history, encode_key, query: Mutex::default(), client: Mutex::default() };
+    /// `budget` bounds the latest rows of the tables that a statement reads.
+    pub fn new(broker: Broker, history: Arc<dyn History>, encode_key: EncodeKey, budget: Budget) -> Catalog {
+        let shared = Shared { broker, history, encode_key, budget, query: Mutex::default(), client: Mutex::default() };
         Catalog { shared: Arc::new(shared), known: Mutex::default() }
+    }
+
+    pub fn budget(&self) -> &Budget {
+        &self.shared.budget
     }
 
     pub fn broker(&self) -> &Broker {
@@ -72,6 +78,10 @@ impl Catalog {
         let tables = names::tables(statement);
         for name in &tables.read {
             relations.extend(self.look_up(name).await?.map(|relation| (name.clone(), relation)));
+        }
+        let is_events = |name: &String| relations.get(name).is_some_and(|it| it.declared.columns.key().is_none());
+        if let Some(name) = continuous::lookup_tables(statement).into_iter().find(is_events) {
+            return Err(Failure::new("0A000", continuous::not_a_table(&name).to_string()));
         }
         names::match_case(statement, &tables, relations.values().map(|relation| &relation.declared.columns));
         Ok(relations)

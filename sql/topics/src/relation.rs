@@ -80,7 +80,7 @@ pub struct Relation {
     pub name: String,
     pub topic: Topic,
     pub declared: Declared,
-    /// Only the latest record of each key is a row.
+    /// The topic belongs to a materialized view.
     pub is_view: bool,
     /// The topic's settings. Empty if the user may not see them.
     pub configs: BTreeMap<String, String>,

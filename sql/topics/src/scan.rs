@@ -8,6 +8,7 @@ use crate::broker::{Broker, failure_of};
 use crate::columns::Columns;
 use crate::decode::Decoder;
 use crate::keys::Keys;
+use crate::latest::LatestRows;
 use crate::notices::Notices;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -21,8 +22,9 @@ use kafka_client::fetcher::{Fetcher, OffsetReset, Visit};
 use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
 use model::batch::Record;
+use spill::Budget;
 use sql_api::query::{Failure, Progress};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -126,19 +128,19 @@ fn read_all(
     read(client, topic, &ranges, &mut |step| Ok(step.record().map_or(ControlFlow::Continue(()), |(.., it)| visit(it))))
 }
 
-/// The latest committed value of each key of a topic. Keys with a tombstone are left out.
-pub fn latest_values(client: &mut Client, topic: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Failure> {
+/// Visits the key and the value of each committed record that has a key.
+pub fn visit_keyed(
+    client: &mut Client,
+    topic: &str,
+    mut visit: impl FnMut(&[u8], Option<&[u8]>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let topic = client.topic(topic).map_err(failure_of)?;
-    let mut latest = BTreeMap::new();
+    let mut outcome = Ok(());
     read_all(client, &topic, |record| {
-        match (record.key, record.value) {
-            (Some(key), Some(value)) => _ = latest.insert(key.to_vec(), value.to_vec()),
-            (Some(key), None) => _ = latest.remove(key),
-            (None, _) => {}
-        }
-        ControlFlow::Continue(())
+        outcome = record.key.map_or(Ok(()), |key| visit(key, record.value));
+        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    Ok(latest)
+    outcome
 }
 
 /// The key of one committed record, which is empty for a record without a key. `None` for a missing or empty topic.
@@ -177,8 +179,7 @@ pub(crate) struct Order {
     pub ranges: Vec<Range>,
     /// The query wants only these keys of a view. A partition can then have several ranges, in ascending order.
     pub keys: Option<Keys>,
-    /// Only the latest record of each key is a row, unless that record is a tombstone.
-    pub is_view: bool,
+    pub budget: Budget,
     pub limit: Option<usize>,
     pub meter: Arc<Meter>,
 }
@@ -218,7 +219,8 @@ impl TopicScan {
     pub fn new(order: Order, schema: SchemaRef, threads: usize) -> TopicScan {
         let offsets: i64 = order.ranges.iter().map(|range| range.end - range.start).sum();
         order.meter.update(|progress| progress.offsets_total += offsets as u64);
-        let threads = if order.keys.is_some() { 1 } else { threads };
+        // A key of a table can lie in several partitions.
+        let threads = if order.columns.key().is_some() { 1 } else { threads };
         let lanes = Partitioning::UnknownPartitioning(order.ranges.len().min(threads).clamp(1, LANES_MAX));
         let equivalences = EquivalenceProperties::new(schema);
         let properties = PlanProperties::new(equivalences, lanes, EmissionType::Incremental, Boundedness::Bounded);
@@ -230,6 +232,8 @@ impl TopicScan {
 struct ScanLane {
     order: Arc<Order>,
     decoder: Decoder,
+    /// `None` if each record is a row.
+    latest: Option<LatestRows>,
     batches: tokio::sync::mpsc::Sender<Result<RecordBatch>>,
     rows_left: usize,
     /// The progress that the meter lacks yet.
@@ -242,7 +246,7 @@ impl ScanLane {
             return Ok(());
         }
         let order = self.order.clone();
-        let mut latest = HashMap::new();
+
         order.read(ranges, &mut |step| match step {
             Step::Skipped(reset) => {
                 order.meter.notices.add(format!("the topic lost records during the query: {reset}"));
@@ -250,27 +254,18 @@ impl ScanLane {
             }
             Step::Fetched(offsets) => {
                 self.progress.offsets_read += offsets;
-                Ok(self.flush())
+                self.flush()
             }
-            Step::Record(partition, offset, record) if order.is_view => {
-                let key = (partition, record.key.map(<[u8]>::to_vec));
-                match record.value {
-                    Some(_) => latest.insert(key, (offset, record.timestamp_ms, record.fields.to_vec())),
-                    None => latest.remove(&key),
-                };
-                Ok(ControlFlow::Continue(()))
-            }
+
             Step::Record(partition, offset, record) => self.push(partition, offset, record),
         })?;
-        let mut rows: Vec<_> = latest.into_iter().map(|((partition, _), row)| (partition, row)).collect();
-        rows.sort_unstable_by_key(|(partition, (offset, ..))| (*partition, *offset));
-        for (partition, (offset, timestamp_ms, fields)) in rows {
-            let record = Record::of(&fields, timestamp_ms).expect("these fields came from a record");
-            if self.push(partition, offset, &record)?.is_break() {
-                break;
-            }
+        let mut flow = self.flush()?;
+        while flow.is_continue()
+            && let Some(latest) = &mut self.latest
+            && let Some(batch) = latest.next_page()?
+        {
+            flow = self.send(batch);
         }
-        let _ends_anyway = self.flush();
         Ok(())
     }
 
@@ -279,12 +274,15 @@ impl ScanLane {
         self.decoder.push(partition, offset, record)?;
         self.progress.bytes_read += record.fields.len() as u64;
         self.progress.bad_records += u64::from(self.decoder.last_error().is_some());
-        self.rows_left = self.rows_left.saturating_sub(1);
-        Ok(if self.decoder.is_full() || self.rows_left == 0 { self.flush() } else { ControlFlow::Continue(()) })
+        match &mut self.latest {
+            Some(latest) => latest.versions.push(self.decoder.last_change().version(partition, record)),
+            None => self.rows_left = self.rows_left.saturating_sub(1),
+        }
+        if self.decoder.is_full() || self.rows_left == 0 { self.flush() } else { Ok(ControlFlow::Continue(())) }
     }
 
     /// Breaks when the query needs no further rows.
-    fn flush(&mut self) -> ControlFlow<()> {
+    fn flush(&mut self) -> Result<ControlFlow<()>, Failure> {
         let more = std::mem::take(&mut self.progress);
         self.order.meter.update(|progress| {
             progress.offsets_read += more.offsets_read;
@@ -292,7 +290,16 @@ impl ScanLane {
             progress.bad_records += more.bad_records;
         });
         self.decoder.report(&self.order.topic.name, &self.order.meter.notices);
-        let is_refused = !self.decoder.is_empty() && self.batches.blocking_send(Ok(self.decoder.finish())).is_err();
+        let mut batch = self.decoder.finish();
+        if let Some(latest) = &mut self.latest {
+            latest.insert(&batch)?;
+            batch = batch.slice(0, 0);
+        }
+        Ok(self.send(batch))
+    }
+
+    fn send(&self, batch: RecordBatch) -> ControlFlow<()> {
+        let is_refused = batch.num_rows() > 0 && self.batches.blocking_send(Ok(batch)).is_err();
         let is_over = is_refused || self.rows_left == 0 || self.batches.is_closed();
         if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
@@ -346,10 +353,14 @@ impl ExecutionPlan for TopicScan {
         let lane_count = self.properties.partitioning.partition_count();
         let ranges: Vec<Range> = order.ranges.iter().skip(lane).step_by(lane_count).copied().collect();
         let mut stream = RecordBatchReceiverStreamBuilder::new(self.schema(), 2);
-        let decoder = Decoder::new(&order.broker, &order.columns, &order.projection);
+        let latest = LatestRows::of(&order.columns, &order.projection, &order.budget)
+            .map_err(|why| DataFusionError::External(Box::new(why)))?;
+        let decoder =
+            Decoder::new(&order.broker, &order.columns, latest.as_ref().map_or(&order.projection, |it| &it.decoded));
         let batches = stream.tx();
         let lane = ScanLane {
             decoder,
+            latest,
             batches,
             rows_left: order.limit.unwrap_or(usize::MAX),
             progress: Progress::default(),

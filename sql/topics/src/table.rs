@@ -19,6 +19,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::union::UnionExec;
 use futures::future::BoxFuture;
 use kafka_client::Client;
+use spill::Budget;
 use sql_api::query::Failure;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     pub broker: Broker,
     pub history: Arc<dyn History>,
     pub encode_key: EncodeKey,
+    pub budget: Budget,
     pub query: Mutex<Query>,
     pub client: Mutex<Option<Client>>,
 }
@@ -111,7 +113,7 @@ impl TopicTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let Relation { topic, declared, is_view, .. } = &*self.relation;
+        let Relation { topic, declared, .. } = &*self.relation;
         if declared.plain_view.is_some() {
             let message = format!("A query of the system tables cannot also read the view {:?}.", topic.name);
             return Err(external(Failure::new("0A000", message)));
@@ -119,7 +121,7 @@ impl TopicTable {
         let schema = Arc::new(self.schema.project(&projection)?);
         // The archive comes first, so that its offsets lie below the ends that this query fixes.
         let mut archive = None;
-        if !self.relation.is_compacted() {
+        if !self.relation.is_compacted() && declared.columns.key().is_none() {
             archive = self.shared.history.of(&topic.name, &declared.columns).await?;
         }
         let relation = self.relation.clone();
@@ -143,7 +145,17 @@ impl TopicTable {
         let broker = self.shared.broker.clone();
         let columns = declared.columns.clone();
         let meter = lock(&self.shared.query).meter.clone();
-        let order = Order { broker, topic, columns, projection, ranges, keys, is_view: *is_view, limit, meter };
+        let order = Order {
+            broker,
+            topic,
+            columns,
+            projection,
+            ranges,
+            keys,
+            budget: self.shared.budget.clone(),
+            limit,
+            meter,
+        };
         plans.push(Arc::new(TopicScan::new(order, schema, state.config().target_partitions())));
         UnionExec::try_new(plans)
     }
@@ -169,8 +181,8 @@ fn ranges(
         );
         lock(&shared.query).meter.notices.add(text);
     }
-    // A view's row hides the earlier records of its key, even if a filter rejects that row.
-    let filters = if relation.is_view { &[] } else { filters };
+    // A table's row hides the earlier records of its key, even if a filter rejects that row.
+    let filters = if relation.declared.columns.key().is_some() { &[] } else { filters };
     let windows: Vec<(i32, Window)> = bounds.keys().filter_map(|at| Some((*at, window(filters, *at)?))).collect();
     // Producers' times are unordered, so only the broker's own times give a last offset.
     let is_ordered = relation.configs.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The description of a `GROUP BY` that its three operators share.
+//! The description of a `GROUP BY` that its operators share.
 //!
 //! Owns: the order of columns. Must not know: when a group ends.
 //!
@@ -7,8 +7,8 @@
 //! aggregates. The output has the groups in the query's order, and then the results.
 
 use crate::Stop;
-use crate::flow::{Flow, Tag};
-use crate::internals::{Aggregates, layout_of};
+use crate::flow::{Flow, Tag, fields_of, schema_of};
+use crate::internals::{Aggregates, Groups, layout_of};
 use datafusion::arrow::array::{ArrayRef, TimestampMicrosecondArray};
 use datafusion::arrow::datatypes::SchemaRef;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ pub(crate) enum Group {
     Time(i64),
 }
 
+#[derive(Clone)]
 pub(crate) struct Grouping {
     pub groups: Vec<Group>,
     pub keys: SchemaRef,
@@ -31,6 +32,18 @@ pub(crate) struct Grouping {
 impl Grouping {
     pub fn layout(&self) -> String {
         format!("by {} of {}", layout_of(&self.keys), self.aggregates.layout())
+    }
+
+    /// The keys, then the states.
+    pub fn partial_schema(&self) -> SchemaRef {
+        schema_of(fields_of(&self.keys).chain(fields_of(&self.aggregates.state)))
+    }
+
+    pub fn get_or_start<'a>(&self, groups: &'a mut Option<Groups>) -> Result<&'a mut Groups, Stop> {
+        Ok(match groups {
+            Some(groups) => groups,
+            none => none.insert(Groups::new(&self.keys, &self.aggregates)?),
+        })
     }
 
     /// Builds result rows. `time` is the time of their window, if they have one.

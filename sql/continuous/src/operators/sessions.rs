@@ -12,8 +12,9 @@ use crate::flow::{Flow, Tag, times_of};
 use crate::functions::LAST_MILLISECOND_US;
 use crate::graph::{Durable, Next, Operator, TimeColumn};
 use crate::internals::Accumulators;
-use crate::state::{Codec, Keyed, split_time, with_time};
+use crate::state::{Codec, Keyed, split_number, with_number};
 use crate::{Refusal, Stop};
+use spill::Budget;
 use std::collections::BTreeMap;
 
 pub(crate) struct Sessions {
@@ -23,6 +24,8 @@ pub(crate) struct Sessions {
     keys: Codec,
     states: Codec,
     open: Keyed,
+    /// The end of each key's last closed session, while a new record could still reach back to that end.
+    closed: Keyed,
 }
 
 /// A new row, or an open session.
@@ -33,16 +36,26 @@ struct Span {
 }
 
 impl Sessions {
-    pub fn new(grouping: Grouping, time: TimeColumn, gap: i64) -> Result<Sessions, Refusal> {
+    pub fn new(grouping: Grouping, time: TimeColumn, gap: i64, budget: &Budget) -> Result<Sessions, Refusal> {
         let keys = Codec::new(grouping.keys.clone())?;
         let states = Codec::new(grouping.aggregates.state.clone())?;
-        Ok(Sessions { grouping, time, gap, keys, states, open: Keyed::default() })
+        Ok(Sessions { grouping, time, gap, keys, states, open: Keyed::new(budget), closed: Keyed::new(budget) })
     }
-}
 
-impl Operator for Sessions {
-    fn push(&mut self, _: usize, flow: Flow, next: &mut Next) -> Result<(), Stop> {
-        let flow = next.context.in_time(flow, self.time)?;
+    /// Whether a record behind the watermark falls into an open session, or begins one that touches no closed session.
+    fn is_open(&self, key: &[u8], time: i64, watermark: i64) -> Result<bool, Stop> {
+        if time + self.gap >= watermark {
+            return Ok(self.closed.get(key)?.is_none_or(|end| split_number(&end).1 < time));
+        }
+        let mut is_inside = false;
+        self.open.scan(key, |entry, value| {
+            is_inside = (split_number(entry).1..=split_number(value).1 + self.gap).contains(&time);
+            !is_inside
+        })?;
+        Ok(is_inside)
+    }
+
+    fn add(&mut self, flow: &Flow) -> Result<(), Stop> {
         if flow.tags.is_empty() {
             return Ok(());
         }
@@ -59,12 +72,10 @@ impl Operator for Sessions {
         let mut old_states = Vec::new();
         let mut of_old = Vec::new();
         for (key, mut spans) in spans {
-            let span = |(key, value): (&std::sync::Arc<[u8]>, &[u8])| Span {
-                first: split_time(key).1,
-                last: split_time(value).1,
-                row: None,
-            };
-            spans.extend(self.open.with_prefix(key).map(span));
+            self.open.scan(key, |entry, value| {
+                spans.push(Span { first: split_number(entry).1, last: split_number(value).1, row: None });
+                true
+            })?;
             spans.sort_by_key(|span| span.first);
             let mut rest = spans.as_slice();
             while let Some(&Span { first, mut last, .. }) = rest.first() {
@@ -80,7 +91,7 @@ impl Operator for Sessions {
                 for span in members {
                     if let Some(row) = span.row {
                         of_row[row] = sessions.len();
-                    } else if let Some(value) = self.open.remove(&with_time(key, span.first)) {
+                    } else if let Some(value) = self.open.remove(&with_number(key, span.first))? {
                         old_states.push(value);
                         of_old.push(sessions.len());
                     }
@@ -88,28 +99,57 @@ impl Operator for Sessions {
                 sessions.push((key, first, last));
             }
         }
-        let old = self.states.decode(old_states.iter().map(|value| split_time(value).0))?;
+        let old = self.states.decode(old_states.iter().map(|value| split_number(value).0))?;
         let (mut accumulators, numbers) =
             Accumulators::resume(&self.grouping.aggregates, &old, &of_old, sessions.len())?;
         let groups: Vec<usize> = of_row.into_iter().map(|session| numbers[session]).collect();
         accumulators.update(inputs, &groups, sessions.len())?;
         let states = self.states.encode(&accumulators.into_states()?, sessions.len())?;
         for ((key, first, last), number) in sessions.into_iter().zip(numbers) {
-            self.open.put(&with_time(key, first), &with_time(states.get(number), last), last + self.gap);
+            self.open.put(&with_number(key, first), &with_number(states.get(number), last), last + self.gap)?;
         }
         Ok(())
     }
+}
+
+impl Operator for Sessions {
+    fn push(&mut self, _: usize, flow: Flow, next: &mut Next) -> Result<(), Stop> {
+        let times = self.time.values(&flow.batch);
+        let (behind, ahead): (Vec<u32>, Vec<u32>) = (0..times.len() as u32)
+            .partition(|row| times[*row as usize] < self.time.bound(flow.tags[*row as usize].watermark));
+        if behind.is_empty() {
+            return self.add(&flow);
+        }
+        self.add(&flow.take(&ahead)?)?;
+        let behind = flow.take(&behind)?;
+        let keys =
+            self.keys.encode(&behind.batch.columns()[1..][..self.grouping.keys.fields().len()], behind.tags.len())?;
+        let mut in_time = Vec::new();
+        for (row, (key, time)) in keys.iter().zip(self.time.values(&behind.batch)).enumerate() {
+            if self.is_open(key, *time, self.time.bound(behind.tags[row].watermark))? {
+                in_time.push(row as u32);
+            } else {
+                next.context.reject_late(&behind, row)?;
+            }
+        }
+        self.add(&behind.take(&in_time)?)
+    }
 
     fn advance(&mut self, next: &mut Next) -> Result<(), Stop> {
-        let ended = self.open.take_due(self.time.bound(next.context.watermark));
-        if ended.is_empty() {
-            return Ok(());
+        let bound = self.time.bound(next.context.watermark);
+        while let Some(ended) = self.open.take_due(bound)? {
+            for (entry, value) in &ended {
+                let end = split_number(value).1 + self.gap;
+                self.closed.put(split_number(entry).0, &with_number(&[], end), end + self.gap)?;
+            }
+            let keys = self.keys.decode(ended.iter().map(|(key, _)| split_number(key).0))?;
+            let states = self.states.decode(ended.iter().map(|(_, value)| split_number(value).0))?;
+            let results = Accumulators::results_of(&self.grouping.aggregates, &states, ended.len())?;
+            let tags =
+                ended.iter().map(|(_, value)| Tag::derived(split_number(value).1 + self.gap - LAST_MILLISECOND_US));
+            next.emit(self.grouping.results(&keys, 0, results, tags.collect())?)?;
         }
-        let keys = self.keys.decode(ended.iter().map(|(key, _)| split_time(key).0))?;
-        let states = self.states.decode(ended.iter().map(|(_, value)| split_time(value).0))?;
-        let results = Accumulators::results_of(&self.grouping.aggregates, &states, ended.len())?;
-        let tags = ended.iter().map(|(_, value)| Tag::derived(split_time(value).1 + self.gap - LAST_MILLISECOND_US));
-        next.emit(self.grouping.results(&keys, 0, results, tags.collect())?)
+        self.closed.expire(bound)
     }
 
     fn durable(&mut self) -> Option<&mut dyn Durable> {
@@ -117,7 +157,7 @@ impl Operator for Sessions {
     }
 
     fn state_bytes(&self) -> usize {
-        self.open.bytes()
+        self.open.bytes() + self.closed.bytes()
     }
 }
 
@@ -127,10 +167,12 @@ impl Durable for Sessions {
     }
 
     fn checkpoint(&mut self, store: &mut Store) -> Result<(), Stop> {
-        self.open.checkpoint(store, 0)
+        self.open.checkpoint(store, 0)?;
+        self.closed.checkpoint(store, 1)
     }
 
-    fn restore(&mut self, chunks: Chunks, _: i64) -> Result<(), Stop> {
-        self.open.restore(&chunks, 0)
+    fn restore(&mut self, chunks: &mut Chunks, _: i64) -> Result<(), Stop> {
+        self.open.restore(chunks, 0)?;
+        self.closed.restore(chunks, 1)
     }
 }

@@ -46,8 +46,7 @@ impl Operator for Project {
 pub(crate) struct Unnest {
     pub lists: Vec<usize>,
     pub structs: Vec<usize>,
-    /// The slide, if the list holds the starts of hopping windows; otherwise 0.
-    pub slide: i64,
+
     pub schema: SchemaRef,
 }
 
@@ -107,13 +106,8 @@ impl Unnest {
                 columns.extend(take(std::slice::from_ref(column), rows)?);
             }
         }
-        // The watermark moves with the window, so a record is late for all its windows or for none.
-        let tag = |(row, position): (usize, u32)| {
-            let mut tag = flow.tags[row];
-            tag.watermark = tag.watermark.saturating_add(self.slide * i64::from(position));
-            tag
-        };
-        Ok(Flow::new(&self.schema, columns, places().map(tag).collect())?)
+
+        Ok(Flow::new(&self.schema, columns, places().map(|(row, _)| flow.tags[row]).collect())?)
     }
 }
 

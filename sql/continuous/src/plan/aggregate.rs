@@ -1,24 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Compiles `GROUP BY` and `OVER`.
+//! Compiles `GROUP BY`.
 //!
-//! Owns: the choice between windows, sessions and upserts, and the frames that a job runs. Must not know: joins.
+//! Owns: the choice between windows, sessions and upserts. Must not know: joins.
 
 use super::time::{Kind, Time, family, time_of};
-use super::{Compiler, KeyPart, Stream, no_event_time, plain_schema};
+use super::{Compiler, KeyPart, Stream, no_event_time, plain_schema, slices, unaliased};
 use crate::Refusal;
-use crate::flow::{fields_of, schema_of};
 use crate::functions::TimeFunction;
 use crate::internals::{Aggregate, Aggregates, Expression};
 use crate::operators::grouping::{Group, Grouping};
-use crate::operators::over::{Frame, Over, Start};
+use crate::operators::retracting_groups::RetractingGroups;
 use crate::operators::sessions::Sessions;
 use crate::operators::updating::Updating;
-use crate::operators::windows::Windows;
-use crate::syntax::fixed_length_us;
-use datafusion::arrow::compute::SortOptions;
-use datafusion::common::{DFSchema, ScalarValue};
-use datafusion::logical_expr::expr::{AggregateFunction, WindowFunctionParams};
-use datafusion::logical_expr::{self as logical, Expr, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition};
+use crate::operators::windows::{Slicing, Windows};
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::expr::AggregateFunction;
+use datafusion::logical_expr::{self as logical, Expr};
 use std::sync::Arc;
 
 /// The group that ends the groups of a `GROUP BY`.
@@ -26,13 +23,6 @@ enum Ending<'a> {
     Window { expr: &'a Expr, time: Time, to_end: i64 },
     Session { expr: &'a Expr, time: Time, gap: i64 },
     Never,
-}
-
-fn unaliased(mut expr: &Expr) -> &Expr {
-    while let Expr::Alias(alias) = expr {
-        expr = &alias.expr;
-    }
-    expr
 }
 
 fn session_call(group: &Expr) -> Option<(&Expr, i64)> {
@@ -48,9 +38,9 @@ fn ending<'a>(groups: &'a [Expr], schema: &DFSchema, times: &[Option<Time>]) -> 
     if let Some((expr, gap)) = groups.iter().find_map(session_call) {
         return Ok(Ending::Session { expr, time: time_of(expr, schema, times).ok_or_else(no_event_time)?, gap });
     }
-    let window = |expr| match time_of(expr, schema, times)? {
-        time @ Time { kind: Kind::Window { to_end }, .. } => Some(Ending::Window { expr, time, to_end }),
-        _ => None,
+    let window = |expr| {
+        let time = time_of(expr, schema, times)?;
+        Some(Ending::Window { expr, time, to_end: time.to_end()? })
     };
     Ok(groups.iter().find_map(window).unwrap_or(Ending::Never))
 }
@@ -67,9 +57,18 @@ impl<'a> Compiler<'a> {
             let reason = "A job cannot run GROUPING SETS, ROLLUP or CUBE";
             return Err(Refusal::unsupported(reason, "Create one job for each grouping"));
         }
-        let input = self.appending(&plan.input, "an aggregate")?;
+        let input = match self.stream(&plan.input)? {
+            sliced @ Stream { slices: Some(_), .. } => sliced,
+            _ => self.rows(&plan.input, "an aggregate")?,
+        };
         let schema = plan.input.schema();
         let ending = ending(&plan.group_expr, schema, &input.times)?;
+        let slicing = match (input.slices, &ending) {
+            (None, _) => Slicing::NONE,
+            (Some(slices), Ending::Window { time, .. }) if time.family == slices.family => slices.slicing,
+            _ => return Err(slices::misplaced()),
+        };
+        plan.aggr_expr.iter().try_for_each(|call| slices::check_unused(call, schema, &input))?;
         let mut times = vec![None; plan.schema.fields().len()];
         let mut keys = Vec::new();
         let mut groups = Vec::new();
@@ -82,8 +81,15 @@ impl<'a> Compiler<'a> {
                     window.columns.push(at);
                     Group::Time(own.shift - time.shift)
                 }
+                (Ending::Window { time, .. }, Some(own)) if own.is_same_window(*time) => {
+                    times[at] = Some(own);
+                    window.columns.push(at);
+                    keys.push(Expression::new(group, schema)?);
+                    Group::Key(keys.len() - 1)
+                }
                 (Ending::Session { .. }, _) if session_call(group).is_some() => Group::Time(0),
                 _ => {
+                    slices::check_unused(group, schema, &input)?;
                     keys.push(Expression::new(group, schema)?);
                     key_parts.push(KeyPart { name: group.qualified_name().1, columns: vec![at] });
                     Group::Key(keys.len() - 1)
@@ -93,7 +99,7 @@ impl<'a> Compiler<'a> {
         let calls = plan.aggr_expr.iter().map(|call| Aggregate::new(call, schema)).collect::<Result<_, _>>()?;
         let grouping = Grouping {
             groups,
-            keys: schema_of(keys.iter().map(|key| (key.name.as_str(), &key.kind))),
+            keys: Expression::schema_of(&keys),
             aggregates: Arc::new(Aggregates::new(calls)),
             schema: plain_schema(&plan.schema),
         };
@@ -104,94 +110,48 @@ impl<'a> Compiler<'a> {
         }
         let source = [self.add_projection(prepared, input.node)];
         let node = match ending {
-            Ending::Window { time, to_end, .. } => self.add(Windows::new(grouping, time.at(0), to_end), &source),
+            Ending::Window { time, to_end, .. } => {
+                self.add(Windows::new(grouping, time.at(0), to_end, slicing, &self.budget), &source)
+            }
             Ending::Session { expr, time, gap } => {
                 for (call, at) in plan.aggr_expr.iter().zip(plan.group_expr.len()..) {
                     if is_bound(call, "max", expr) {
                         let kind = Kind::Window { to_end: gap };
-                        times[at] = Some(Time { family: family((time, gap)), shift: time.shift - gap, kind });
+                        times[at] = Some(Time { family: family((time, gap)), shift: time.shift - gap, kind, ..time });
                     }
                     if is_bound(call, "min", expr) || is_bound(call, "max", expr) {
                         window.columns.push(at);
                     }
                 }
-                self.add(Sessions::new(grouping, time.at(0), gap)?, &source)
+                self.add(Sessions::new(grouping, time.at(0), gap, &self.budget)?, &source)
             }
-            Ending::Never => self.add(Updating::new(grouping, self.ttl)?, &source),
+            Ending::Never if input.is_updating => {
+                self.refuse_ttl()?;
+                let plain = plan.aggr_expr.iter().map(|call| Aggregate::new(&without_distinct(call), schema));
+                self.add(RetractingGroups::new(grouping, plain.collect::<Result<_, _>>()?, &self.budget)?, &source)
+            }
+            Ending::Never => self.add(Updating::new(grouping, self.ttl, &self.budget)?, &source),
         };
         let is_updating = matches!(ending, Ending::Never);
         if !is_updating {
             key_parts.insert(0, window);
         }
-        Ok(Stream { node, times, inputs: input.inputs, key: Some(key_parts), is_updating, table: None })
-    }
-
-    pub(super) fn over(&mut self, plan: &'a logical::Window) -> Result<Stream, Refusal> {
-        let mut stream = self.appending(&plan.input, "OVER")?;
-        let schema = plan.input.schema();
-        for expr in &plan.window_expr {
-            let Expr::WindowFunction(function) = unaliased(expr) else {
-                return Err(Refusal::Invalid(format!("{expr} is no window function.")));
-            };
-            let WindowFunctionDefinition::AggregateUDF(aggregate) = &function.fun else {
-                let reason =
-                    format!("A job runs only aggregates with OVER, so no top-N and no {}()", function.fun.name());
-                return Err(Refusal::unsupported(
-                    reason,
-                    "Join with the max() of a window, or rank when you query the result",
-                ));
-            };
-            let WindowFunctionParams { args, distinct, filter, null_treatment, .. } = function.params.clone();
-            let call =
-                AggregateFunction::new_udf(aggregate.clone(), args, distinct, filter, Vec::new(), null_treatment);
-            let call = Aggregate::new(&Expr::AggregateFunction(call), schema)?;
-            let (frame, time) = frame_of(&function.params, schema, &stream.times)?;
-            if !matches!(frame.start, Start::Unbounded) && !call.can_slide() {
-                let reason = format!("{}() cannot forget the rows that leave its frame", aggregate.name());
-                return Err(Refusal::unsupported(reason, "Group by HOP, or start the frame at UNBOUNDED PRECEDING"));
-            }
-            // Rows wait for this time alone, so the watermark no longer bounds the others.
-            stream.times.iter_mut().for_each(|own| *own = own.filter(|own| own.family == time.family));
-            stream.times.push(None);
-            let output = schema_of(fields_of(plan.schema.as_arrow()).take(stream.times.len()));
-            stream.node = self.add(Over::new(frame, call, self.ttl, output)?, &[stream.node]);
-        }
-        self.timed.extend(&stream.inputs);
-        Ok(stream)
+        Ok(Stream {
+            node,
+            times,
+            inputs: input.inputs,
+            key: Some(key_parts),
+            is_updating,
+            snapshot: is_updating.then_some(node),
+            ..Stream::default()
+        })
     }
 }
 
-fn frame_of(over: &WindowFunctionParams, schema: &DFSchema, times: &[Option<Time>]) -> Result<(Frame, Time), Refusal> {
-    let first = over.order_by.first().filter(|first| first.asc).and_then(|first| unaliased(&first.expr).try_as_col());
-    let index = first.and_then(|column| schema.maybe_index_of_column(column));
-    let Some((index, time)) = index.and_then(|index| Some((index, times[index]?))) else {
-        let reason = "OVER in a job must follow the event time, because a stream has no end to sort from";
-        return Err(Refusal::unsupported(reason, "Begin its ORDER BY with the column of the WATERMARK, ascending"));
-    };
-    let frame = &over.window_frame;
-    let start = match (frame.units, &frame.start_bound) {
-        (WindowFrameUnits::Groups, _) => None,
-        (_, bound @ WindowFrameBound::Preceding(_)) if bound.is_unbounded() => Some(Start::Unbounded),
-        (WindowFrameUnits::Rows, WindowFrameBound::CurrentRow) => Some(Start::Rows(0)),
-        (WindowFrameUnits::Rows, WindowFrameBound::Preceding(ScalarValue::UInt64(Some(count)))) => {
-            u32::try_from(*count).ok().map(|count| Start::Rows(count as usize))
-        }
-        (WindowFrameUnits::Range, WindowFrameBound::Preceding(ScalarValue::IntervalMonthDayNano(Some(length)))) => {
-            fixed_length_us(*length).filter(|length| *length >= 0).map(Start::Time)
-        }
-        _ => None,
-    };
-    let Some(start) = start.filter(|_| frame.end_bound == WindowFrameBound::CurrentRow) else {
-        let reason =
-            "A job's frame starts a number of rows or a fixed time before the current row, and ends at that row";
-        let alternative = "Write ROWS BETWEEN 9 PRECEDING AND CURRENT ROW, or RANGE with an INTERVAL of days or less";
-        return Err(Refusal::unsupported(reason, alternative));
-    };
-    let mut order = Vec::new();
-    for key in &over.order_by[1..] {
-        order.push((Expression::new(&key.expr, schema)?, SortOptions::new(!key.asc, key.nulls_first)));
+fn without_distinct(call: &Expr) -> Expr {
+    let mut plain = unaliased(call).clone();
+    if let Expr::AggregateFunction(function) = &mut plain {
+        function.params.distinct = false;
     }
-    let keys = over.partition_by.iter().map(|key| Expression::new(key, schema)).collect::<Result<_, _>>()?;
-    let holds_peers = frame.units == WindowFrameUnits::Range;
-    Ok((Frame { start, holds_peers, time: time.at(index), keys, order }, time))
+    plain
 }

@@ -3,81 +3,94 @@
 //!
 //! Owns: the interval that a condition implies, and the event times of a join's result. Must not know: aggregates.
 
-use super::time::{Time, family, time_of, without_constants};
-use super::{Compiler, Stream, plain_schema};
+use super::time::{Time, family, time_column, without_constants};
+use super::{Compiler, FOREVER_US, KeyPart, Stream, plain_schema, unaliased};
 use crate::Refusal;
 use crate::internals::Expression;
-use crate::operators::join::{Join, Pairing, Reach};
+use crate::operators::join::{Join, Reach};
 use crate::operators::lookup::Lookup;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Column, DFSchema, NullEquality};
+use crate::operators::pairing::{LEFT, Pairing, RIGHT};
+use crate::operators::retracting_join::RetractingJoin;
+use crate::state::Codec;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, NullEquality};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{self as logical, BinaryExpr, Expr, JoinType, Operator, binary_expr, lit};
+use datafusion::logical_expr::{
+    self as logical, BinaryExpr, Expr, ExprSchemable, JoinType, Operator, binary_expr, lit,
+};
 
 impl<'a> Compiler<'a> {
     pub(super) fn join(&mut self, plan: &'a logical::Join) -> Result<Stream, Refusal> {
-        if !matches!(plan.join_type, JoinType::Inner | JoinType::Left) {
-            let reason = format!("A job runs inner and left joins, and this is a {} join", plan.join_type);
-            return Err(Refusal::unsupported(reason, "Swap the tables of a right join, or unite two left joins"));
-        }
-        let left = self.appending(&plan.left, "the left side of a join")?;
+        let is_preserved = match plan.join_type {
+            JoinType::Inner => [false, false],
+            JoinType::Left => [true, false],
+            JoinType::Right => [false, true],
+            JoinType::Full => [true, true],
+            _ => {
+                let reason = "A job cannot run INTERSECT, EXCEPT, semi joins or anti joins";
+                return Err(Refusal::unsupported(reason, "Write a left join, and test the right key with IS NULL"));
+            }
+        };
+        let left = self.rows(&plan.left, "the left side of a join")?;
         let schema = plan.left.schema().join(plan.right.schema())?;
         let null_equals_null = plan.null_equality == NullEquality::NullEqualsNull;
         let equals = if null_equals_null { Operator::IsNotDistinctFrom } else { Operator::Eq };
         let equalities = plan.on.iter().map(|(left, right)| binary_expr(left.clone(), equals, right.clone()));
         let condition = conjunction(equalities.chain(plan.filter.clone())).unwrap_or(lit(true));
+        let mut keys = [Vec::new(), Vec::new()];
+        for (left, right) in &plan.on {
+            keys[LEFT].push(Expression::new(left, plan.left.schema())?);
+            keys[RIGHT].push(Expression::new(right, plan.right.schema())?);
+        }
         let pairing = Pairing {
             condition: Expression::new(&condition, &schema)?,
             schema: plain_schema(&schema),
-            is_left: plan.join_type == JoinType::Left,
+            columns: [&plan.left, &plan.right].map(|side| plain_schema(side.schema())),
+            key_codec: Codec::of(&keys[LEFT])?,
+            keys,
+            is_preserved,
             null_equals_null,
         };
-        if let table @ Stream { table: Some(input), .. } = self.stream(&plan.right)? {
-            return self.lookup(plan, pairing, left, &table, input);
+        if let table @ Stream { is_lookup: true, .. } = self.stream(&plan.right)? {
+            return self.lookup(plan, pairing, left, &table);
         }
-        let right = self.appending(&plan.right, "a join")?;
+        let right = self.rows(&plan.right, "a join")?;
         let inputs = &left.inputs | &right.inputs;
+        let sources = [left.node, right.node];
+        let key = key_after(plan, [&left, &right], is_preserved);
         let width = left.times.len();
-        let mut times = [left.times.as_slice(), &right.times].concat();
-        let reach = match interval(&condition, &schema, &times, width) {
-            Some(found) => {
-                self.timed.extend(&inputs);
-                times = found.times_after(&times, width, pairing.is_left);
-                let times = [found.left.1.at(found.left.0), found.right.1.at(found.right.0 - width)];
-                Reach::Interval { times, low: found.low, high: found.high }
-            }
-            None => {
-                times.fill(None);
-                self.unbounded(plan)?
-            }
+        let times = [left.times.as_slice(), &right.times].concat();
+        if let Some(found) = interval(&condition, &schema, &times, width) {
+            self.timed.extend(&inputs);
+            let columns = [found.left.1.at(found.left.0), found.right.1.at(found.right.0 - width)];
+            let reach = Reach::Interval { times: columns, low: found.low, high: found.high };
+            let node = self.add(Join::new(pairing, reach, &self.budget), &sources);
+            return Ok(Stream {
+                node,
+                times: found.times_after(&times, width, is_preserved),
+                inputs,
+                key,
+                ..Stream::default()
+            });
+        }
+        if plan.on.is_empty() && !left.is_updating && !right.is_updating {
+            let reason = "A join without an equality or a bound on time would pair every two records";
+            return Err(Refusal::unsupported(reason, "Add a condition such as a.id = b.id"));
+        }
+        if self.ttl.is_none() && !(left.is_updating && right.is_updating) {
+            self.description.notices.insert(
+        "A join without a bound on time keeps every event, so the state grows forever. To avoid that, bound the \
+                 event times with BETWEEN, look a table up with FOR SYSTEM_TIME, or set state_ttl for two streams.",
+    );
+        }
+        let is_updating = left.is_updating || right.is_updating || plan.join_type != JoinType::Inner;
+        let node = if is_updating {
+            self.refuse_ttl()?;
+            self.add(RetractingJoin::new(pairing, &self.budget)?, &sources)
+        } else {
+            self.add(Join::new(pairing, Reach::Ttl(self.ttl.unwrap_or(FOREVER_US)), &self.budget), &sources)
         };
-        let mut keys = [Vec::new(), Vec::new()];
-        for (left, right) in &plan.on {
-            keys[0].push(Expression::new(left, plan.left.schema())?);
-            keys[1].push(Expression::new(right, plan.right.schema())?);
-        }
-        let columns = [&plan.left, &plan.right].map(|side| plain_schema(side.schema()));
-        let node = self.add(Join::new(pairing, reach, keys, columns)?, &[left.node, right.node]);
-        Ok(Stream { node, times, inputs, ..Stream::default() })
-    }
-
-    fn unbounded(&self, plan: &logical::Join) -> Result<Reach, Refusal> {
-        let bound = "Bound the event times, as in b.ts BETWEEN a.ts AND a.ts + INTERVAL '10' MINUTE";
-        match self.ttl {
-            _ if plan.join_type == JoinType::Left => {
-                let reason = "A left join without a bound on time never knows that a row has no match";
-                Err(Refusal::unsupported(reason, format!("{bound}, or look the row up with FOR SYSTEM_TIME")))
-            }
-            _ if plan.on.is_empty() => {
-                let reason = "A join without an equality or a bound on time would pair every two records";
-                Err(Refusal::unsupported(reason, "Add a condition such as a.id = b.id"))
-            }
-            Some(ttl) => Ok(Reach::Ttl(ttl)),
-            None => {
-                let reason = "A join without a bound on time would keep both topics forever";
-                Err(Refusal::unsupported(reason, format!("{bound}, or set state_ttl")))
-            }
-        }
+        Ok(Stream { node, times: vec![None; times.len()], inputs, key, is_updating, ..Stream::default() })
     }
 
     fn lookup(
@@ -86,28 +99,73 @@ impl<'a> Compiler<'a> {
         pairing: Pairing,
         left: Stream,
         table: &Stream,
-        input: usize,
     ) -> Result<Stream, Refusal> {
-        let is_key = |column: &&Column| {
-            let index = plan.right.schema().maybe_index_of_column(column);
-            table.key.iter().flatten().any(|key| index.is_some_and(|index| key.columns.contains(&index)))
-        };
-        let Some((stream_key, table_key)) = plan.on.iter().find(|(_, right)| right.column_refs().iter().all(is_key))
-        else {
-            let reason = "A lookup finds a row only by the key of its record";
-            return Err(Refusal::unsupported(reason, "Add a condition such as o.customer = c._key"));
-        };
-        let record = |name: &str| Expr::Column(Column::new_unqualified(name));
-        let of_record = |expr| {
-            Ok(if matches!(expr, Expr::Column(_)) { Transformed::yes(record("_key")) } else { Transformed::no(expr) })
-        };
-        let records = self.entry_schema(input)?;
-        let key = Expression::new(&table_key.clone().transform_up(of_record)?.data, &records)?;
-        let parts = [key, Expression::new(&record("_value"), &records)?];
-        let stream_key = Expression::new(stream_key, plan.left.schema())?;
-        let lookup = Lookup::new(pairing, stream_key, parts, plain_schema(plan.right.schema()))?;
-        let node = self.add(lookup, &[left.node, table.node, self.entries[&input].node]);
-        Ok(Stream { node, times: [left.times.as_slice(), &table.times].concat(), ..left })
+        if left.is_updating || pairing.is_preserved[RIGHT] {
+            let reason = "A lookup is an inner or left join of a stream, and never takes a row back";
+            return Err(Refusal::unsupported(reason, "Join without FOR SYSTEM_TIME"));
+        }
+        if plan.on.is_empty() {
+            return Err(Refusal::unsupported(
+                "A lookup finds rows only by an equality",
+                "Add a condition such as o.customer = c._key",
+            ));
+        }
+        // A lookup compares `_key` through a cast, if the stream has a number.
+        let compared = plan.on.iter().flat_map(|(_, right)| right.column_refs());
+        let compared: Vec<usize> = compared.filter_map(|it| plan.right.schema().maybe_index_of_column(it)).collect();
+        let key = left.key.filter(|_| covers_key(table, &compared));
+        let node = self.add(Lookup::new(pairing, &self.budget)?, &[left.node, table.node]);
+        Ok(Stream { node, times: [left.times.as_slice(), &table.times].concat(), key, ..left })
+    }
+}
+
+fn covers_key(side: &Stream, columns: &[usize]) -> bool {
+    side.key.as_ref().is_some_and(|key| key.iter().all(|part| part.columns.iter().any(|at| columns.contains(at))))
+}
+
+/// The column whose values `expr` keeps apart. A cast from text would give one number for `7` and `07`.
+fn compared_column(expr: &Expr, schema: &DFSchema) -> Option<usize> {
+    let column = match unaliased(expr) {
+        Expr::Cast(cast)
+            if cast.expr.get_type(schema).ok()?.is_integer()
+                && matches!(cast.field.data_type(), DataType::Int64 | DataType::Utf8) =>
+        {
+            &cast.expr
+        }
+        other => other,
+    };
+    schema.maybe_index_of_column(column.try_as_col()?)
+}
+
+/// A row that finds at most one partner keeps its key. Any other pair has the keys of both sides.
+fn key_after(plan: &logical::Join, sides: [&Stream; 2], is_preserved: [bool; 2]) -> Option<Vec<KeyPart>> {
+    let columns = |(left, right): &(Expr, Expr)| {
+        [compared_column(left, plan.left.schema()), compared_column(right, plan.right.schema())]
+    };
+    let equalities: Vec<[Option<usize>; 2]> = plan.on.iter().map(columns).collect();
+    let starts = [0, sides[LEFT].times.len()];
+    let key_of = |side: usize| {
+        let mut key = sides[side].key.clone()?;
+        for part in &mut key {
+            let equal = equalities.iter().filter(|pair| {
+                !is_preserved[side]
+                    && !is_preserved[1 - side]
+                    && pair[side].is_some_and(|at| part.columns.contains(&at))
+            });
+            let copies = equal.filter_map(|pair| Some(starts[1 - side] + pair[1 - side]?));
+            part.columns = part.columns.iter().map(|at| starts[side] + at).chain(copies).collect();
+        }
+        Some(key)
+    };
+    let is_unique = |side: usize| {
+        !is_preserved[side] && covers_key(sides[side], &Vec::from_iter(equalities.iter().filter_map(|pair| pair[side])))
+    };
+    match is_preserved {
+        _ if is_unique(RIGHT) => key_of(LEFT),
+        _ if is_unique(LEFT) => key_of(RIGHT),
+        // An unmatched row of each side would have the same key, if their own keys are null.
+        [true, true] => None,
+        _ => Some([key_of(LEFT)?, key_of(RIGHT)?].concat()),
     }
 }
 
@@ -121,14 +179,16 @@ struct Interval {
 
 impl Interval {
     /// A result has a new row or a kept one on each side, and a row is kept until the other side's watermark frees it.
-    fn times_after(&self, times: &[Option<Time>], width: usize, is_left: bool) -> Vec<Option<Time>> {
+    fn times_after(&self, times: &[Option<Time>], width: usize, is_preserved: [bool; 2]) -> Vec<Option<Time>> {
         let left = self.left.1;
         let right = self.right.1;
         let after = |(at, time): (usize, &Option<Time>)| {
-            let time = (*time)?;
+            // A time can be null if the other side is preserved, and the shift of a zoned start says too little.
+            let is_known = !is_preserved[usize::from(at < width)] && left.zoned().or(right.zoned()).is_none();
+            let time = time.filter(|_| is_known)?;
             let (joined, lowest) = match at < width {
                 true => (left, right.shift - self.high),
-                false if is_left => return None,
+
                 false => (right, left.shift + self.low),
             };
             let time = time.delayed((joined.shift - lowest).max(0)).filter(|_| time.family == joined.family)?;
@@ -143,8 +203,8 @@ fn interval(condition: &Expr, schema: &DFSchema, times: &[Option<Time>], width: 
     // A column with an event time, and the shift of the operand that adds a constant to it.
     let operand = |expr: &Expr| {
         let (base, length) = without_constants(expr);
-        let time = time_of(base, schema, times)?;
-        Some(((schema.maybe_index_of_column(base.try_as_col()?)?, time), time.plus(length)?.shift))
+        let (index, time) = time_column(base, schema, times)?;
+        Some(((index, time), time.plus(length)?.shift))
     };
     let mut found: Vec<Interval> = Vec::new();
     for part in split_conjunction(condition) {

@@ -5,17 +5,20 @@
 
 mod aggregate;
 mod join;
+mod over;
+mod slices;
 mod time;
 
 use crate::Refusal;
-use crate::flow::{fields_of, schema_of};
+use crate::flow::{FieldPath, fields_of, schema_of};
 use crate::functions::TimeFunction;
 use crate::graph::{Node, Operator};
 use crate::internals::{Expression, Planner};
-use crate::job::{Entry, Job, Parts, Read};
-use crate::operators::output::Output;
+use crate::job::{Description, Entry, Job, Parts, Read};
+use crate::operators::output::{Appends, SurrogateKeys, Upserts};
 use crate::operators::stateless::{Filter, Pass, Project, Unnest};
-use crate::state::Codec;
+use crate::operators::table::Table;
+use crate::state::Keyed;
 use crate::syntax::{LOOKUP_SUFFIX, lower_for_job};
 use crate::watermark::Watermarks;
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
@@ -23,25 +26,30 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema};
 use datafusion::logical_expr::{self as logical, Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::sql::sqlparser::ast::Statement;
+use spill::Budget;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use time::{Kind, Time, family, time_of, united};
+
+/// 9,000 years.
+const FOREVER_US: i64 = 1 << 58;
 
 /// A table that a query may read.
 #[derive(Clone, Debug)]
 pub struct Input {
     /// The name in the query, after the resolving of names. An unquoted name in the query counts as lower case.
     pub name: String,
-    /// All columns. A lookup needs `_key` and `_value` among them.
+    /// All columns.
     pub schema: SchemaRef,
     /// The column with the event time: a timestamp in microseconds.
     pub time_column: String,
+    /// The way to the event time inside that column, if the column is a struct.
+    pub time_fields: Vec<String>,
     /// The distance of a partition's watermark from its highest event time.
     pub delay_ms: u64,
-    /// The topic is compacted, so it may serve lookups by `_key`.
-    pub is_compacted: bool,
-    /// The topic holds upserts and tombstones, as that of a view does. It serves only lookups.
-    pub is_updating: bool,
+    /// The columns that identify a row, if the topic is a table. `None` if each record is one more row.
+    pub key: Option<Vec<usize>>,
+    /// Further columns that identify a row, and that the only column of `key` is made of.
+    pub unique_columns: Option<Vec<usize>>,
 }
 
 /// The settings of a job.
@@ -51,8 +59,8 @@ pub struct Options {
     pub is_view: bool,
     /// State that no watermark frees expires this long after its last change, by the clock of [`Job::set_time`].
     pub state_ttl_ms: Option<u64>,
-    /// The job stops when [`Job::state_bytes`] passes this size. A checkpoint briefly needs up to twice as much again.
-    pub state_bytes_max: u64,
+    /// State beyond the budget's memory spills. If the budget has no disk, the job stops there.
+    pub budget: Budget,
 }
 
 /// Compiles one query from [`crate::parse`], with its names resolved and not lowered. The future never waits.
@@ -73,34 +81,57 @@ pub async fn compile(mut query: Statement, inputs: &[Input], options: &Options) 
 fn build(planner: &Planner, plan: LogicalPlan, inputs: &[Input], options: &Options) -> Result<Job, Refusal> {
     // The optimizer would replace `now()` by a constant.
     check_expressions(&plan)?;
+    let long_hop_count = slices::count(&plan)?;
     let plan = planner.optimize(plan)?;
+    if slices::count(&plan)? != long_hop_count {
+        return Err(slices::misplaced());
+    }
     let mut compiler = Compiler {
         inputs,
-        ttl: options.state_ttl_ms.map(|ttl_ms| microseconds(ttl_ms).min(1 << 58)),
+        ttl: options.state_ttl_ms.map(|ttl_ms| microseconds(ttl_ms).min(FOREVER_US)),
         nodes: Vec::new(),
         reads: Vec::new(),
         entries: BTreeMap::new(),
         timed: BTreeSet::new(),
         compiled: Vec::new(),
+        entry_columns: BTreeMap::new(),
+        rank_limit: None,
+        budget: options.budget.clone(),
+        description: Description { plan: plan.display_indent_schema().to_string(), ..Description::default() },
     };
     compiler.add_entries(&plan)?;
-    let stream = compiler.stream(&plan)?;
-    if stream.table.is_some() {
-        return Err(stray_table("the output"));
-    }
-    let output_schema = plain_schema(plan.schema());
-    let key_columns = key_columns(&stream, options)?;
-    let key = match &key_columns {
-        Some(columns) if stream.is_updating => {
-            let schema = output_schema.project(columns).map_err(|error| Refusal::Invalid(error.to_string()))?;
-            Some((columns.clone(), Codec::new(Arc::new(schema))?))
+    let mut stream = compiler.rows(&plan, "the output")?;
+    let mut output_schema = plain_schema(plan.schema());
+    let key_columns = match key_columns(&stream) {
+        _ if !stream.is_updating && !options.is_view => None,
+        Ok(columns) => Some(columns),
+        Err(refusal) if !stream.is_updating || compiler.ttl.is_some() => return Err(refusal),
+        Err(_) => {
+            let keys = SurrogateKeys::new(output_schema, &compiler.budget)?;
+            output_schema = keys.schema.clone();
+            stream = Stream { node: compiler.add(keys, &[stream.node]), snapshot: None, ..stream };
+            compiler.description.notices.insert(
+                "The query selects no key, so each row gets a hash as its key, and a change deletes one row and writes \
+                 another. Select the columns of GROUP BY, or the key of each table, to get upserts by those.",
+            );
+            Some(vec![output_schema.fields().len() - 1])
         }
-        _ => None,
     };
-    compiler.add(Output::new(output_schema.clone(), key), &[stream.node]);
-    let Compiler { nodes, reads, entries, timed, .. } = compiler;
+    match key_columns.clone().filter(|_| stream.is_updating) {
+        Some(columns) => compiler.add(Upserts::new(output_schema.clone(), columns)?, &[stream.node]),
+        None => compiler.add(Appends(output_schema.clone()), &[stream.node]),
+    };
+    let Compiler { nodes, reads, entries, timed, budget, ttl, mut description, .. } = compiler;
+    description.snapshot = stream.snapshot.filter(|_| options.is_view && ttl.is_none());
+    if !description.stateful_plans.is_empty() {
+        let settings = reads.iter().filter(|read| !read.is_lookup).map(|read| &inputs[read.input]).map(|input| {
+            let key = Vec::from_iter(input.key.iter().flatten().map(|at| input.schema.field(*at).name()));
+            format!("{:?}", (ttl, key, &input.time_column, &input.time_fields))
+        });
+        description.stateful_plans.extend(settings);
+    }
     let watermarks = Watermarks::new(timed.into_iter().map(|input| (input, inputs[input].name.clone())));
-    Ok(Job::new(Parts { nodes, reads, entries, watermarks, output_schema, key_columns }, options.state_bytes_max))
+    Ok(Job::new(Parts { nodes, reads, entries, watermarks, output_schema, key_columns, description }, budget))
 }
 
 fn no_event_time() -> Refusal {
@@ -110,9 +141,11 @@ fn no_event_time() -> Refusal {
     Refusal::unsupported(reason, alternative)
 }
 
-fn stray_table(consumer: &str) -> Refusal {
-    let reason = format!("A table with FOR SYSTEM_TIME cannot feed {consumer}");
-    Refusal::unsupported(reason, "Put that table on the right side of a join with a stream")
+fn unaliased(mut expr: &Expr) -> &Expr {
+    while let Expr::Alias(alias) = expr {
+        expr = &alias.expr;
+    }
+    expr
 }
 
 fn microseconds(milliseconds: u64) -> i64 {
@@ -123,13 +156,9 @@ fn plain_schema(schema: &DFSchema) -> SchemaRef {
     schema_of(fields_of(schema.as_arrow()))
 }
 
-fn key_columns(stream: &Stream, options: &Options) -> Result<Option<Vec<usize>>, Refusal> {
-    if !stream.is_updating && !options.is_view {
-        return Ok(None);
-    }
+fn key_columns(stream: &Stream) -> Result<Vec<usize>, Refusal> {
     let Some(key) = &stream.key else {
-        let reason =
-            "A materialized view holds the latest row of each group, and this query does not end in a GROUP BY";
+        let reason = "A materialized view holds the latest row of each key, and the rows of this query have none";
         return Err(Refusal::unsupported(reason, "Use CREATE SINK"));
     };
     let mut columns = Vec::new();
@@ -138,7 +167,8 @@ fn key_columns(stream: &Stream, options: &Options) -> Result<Option<Vec<usize>>,
         let refusal = || Refusal::unsupported(reason(), "Select every expression of GROUP BY unchanged");
         columns.push(*part.columns.first().ok_or_else(refusal)?);
     }
-    Ok(Some(columns))
+    columns.dedup();
+    Ok(columns)
 }
 
 fn check_expressions(plan: &LogicalPlan) -> Result<(), Refusal> {
@@ -171,12 +201,16 @@ struct Stream {
     times: Vec<Option<Time>>,
     /// The inputs whose records reach the node, without lookup tables.
     inputs: BTreeSet<usize>,
-    /// The groups of the last aggregate, while each still has at most one row. For a lookup table: `_key`.
+    /// No two rows agree in all these parts.
     key: Option<Vec<KeyPart>>,
-    /// A later row replaces the row with the same key.
+    /// Rows can be taken back. Such rows have no event time.
     is_updating: bool,
-    /// The input, if the rows are those of a lookup table.
-    table: Option<usize>,
+    /// The rows are those of a table with `FOR SYSTEM_TIME`.
+    is_lookup: bool,
+    /// The node whose state holds all rows, if only stateless operators have followed it.
+    snapshot: Option<usize>,
+    /// Each row stands for all windows of a long `HOP`.
+    slices: Option<slices::Slices>,
 }
 
 #[derive(Clone)]
@@ -197,6 +231,12 @@ struct Compiler<'a> {
     timed: BTreeSet<usize>,
     /// Equal parts of a plan share their operators, so a `WITH` that is used twice runs once.
     compiled: Vec<(&'a LogicalPlan, Stream)>,
+    /// The columns of [`Input::schema`] that each entry passes on.
+    entry_columns: BTreeMap<usize, Vec<usize>>,
+    /// The highest rank that a filter or a `LIMIT` keeps, while the compiler descends to the step that ranks.
+    rank_limit: Option<u64>,
+    budget: Budget,
+    description: Description,
 }
 
 impl<'a> Compiler<'a> {
@@ -211,7 +251,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn add_projection(&mut self, expressions: Vec<Expression>, source: usize) -> usize {
-        let schema = schema_of(expressions.iter().map(|expression| (expression.name.as_str(), &expression.kind)));
+        let schema = Expression::schema_of(&expressions);
         self.add(Project { expressions, schema }, &[source])
     }
 
@@ -245,37 +285,69 @@ impl<'a> Compiler<'a> {
             }
             known.projection.extend(read.projection);
         }
-        for mut read in reads.into_values() {
-            let input = &self.inputs[read.input];
-            let required = required_columns(input, &read)?;
-            read.projection.extend(&required);
-            read.projection.sort_unstable();
-            read.projection.dedup();
-            let time = read.projection.binary_search(&required[0]).ok().filter(|_| !read.is_lookup);
-            let entry = Entry { node: self.add(Pass, &[]), time, delay_us: microseconds(input.delay_ms) };
-            self.entries.insert(read.input, entry);
+        reads.into_values().try_for_each(|read| self.add_entry(read))
+    }
+
+    fn add_entry(&mut self, mut read: Read) -> Result<(), Refusal> {
+        let input = &self.inputs[read.input];
+        let selected = BTreeSet::from_iter(read.projection);
+        let delay_us = microseconds(input.delay_ms);
+        let Some(key) = &input.key else {
+            if read.is_lookup {
+                return Err(not_a_table(&input.name));
+            }
+            let (time, path) = event_time(input)?;
+            read.projection = Vec::from_iter(&selected | &BTreeSet::from([time]));
+            let time = Some((read.projection.partition_point(|at| *at < time), path));
+            let node = self.add(Pass, &[]);
+            self.entries.insert(read.input, Entry { node, time, delay_us });
+            self.entry_columns.insert(read.input, read.projection.clone());
             self.reads.push(read);
-        }
+            return Ok(());
+        };
+        read.projection = Vec::from_iter(&selected | &key.iter().copied().collect());
+        let selected = Vec::from_iter(selected);
+        let state = if read.is_lookup {
+            Keyed::transient(&self.budget)
+        } else {
+            self.refuse_ttl()?;
+            let names = Vec::from_iter(selected.iter().map(|at| input.schema.field(*at).name()));
+            self.description.stateful_plans.push(format!("{} {names:?}", input.name));
+            Keyed::new(&self.budget)
+        };
+        let positions =
+            |columns: &[usize]| columns.iter().map(|own| read.projection.partition_point(|at| at < own)).collect();
+        let table =
+            Table::with_state(&projected(input, &read.projection), positions(key), positions(&selected), state)?;
+        let node = self.add(table, &[]);
+        self.entries.insert(read.input, Entry { node, time: None, delay_us });
+        self.entry_columns.insert(read.input, selected);
+        self.reads.push(read);
         Ok(())
     }
 
-    /// The columns of the batches that the driver pushes for `input`.
-    fn entry_schema(&self, input: usize) -> Result<DFSchema, Refusal> {
-        let columns = self.reads.iter().filter(|read| read.input == input).flat_map(|read| &read.projection);
-        let fields = columns.map(|at| self.inputs[input].schema.field(*at));
-        Ok(DFSchema::try_from(schema_of(fields.map(|field| (field.name().as_str(), field.data_type()))))?)
+    /// An operator that takes rows back must know every row that it has seen.
+    fn refuse_ttl(&self) -> Result<(), Refusal> {
+        let reason = "With state_ttl, the job would forget rows that it must take back when its input changes";
+        self.ttl.map_or(Ok(()), |_| {
+            Err(Refusal::unsupported(reason, "Leave state_ttl out, or look tables up with FOR SYSTEM_TIME"))
+        })
     }
 
     /// Recurses into the inputs of `plan`, as the planner has done before.
     fn stream(&mut self, plan: &'a LogicalPlan) -> Result<Stream, Refusal> {
-        if let Some((_, stream)) = self.compiled.iter().find(|(known, _)| *known == plan) {
+        // Two filters can take different numbers of rows from equal rankings.
+        let is_shared = self.rank_limit.is_none();
+        if let Some((_, stream)) = self.compiled.iter().find(|(known, _)| is_shared && *known == plan) {
             return Ok(stream.clone());
         }
         let stream = match plan {
             LogicalPlan::TableScan(scan) => self.scan(scan)?,
             LogicalPlan::SubqueryAlias(alias) => self.stream(&alias.input)?,
             LogicalPlan::Filter(filter) => {
+                self.rank_limit = over::rank_limit(filter);
                 let input = self.stream(&filter.input)?;
+                slices::check_unused(&filter.predicate, filter.input.schema(), &input)?;
                 let predicate = Expression::new(&filter.predicate, filter.input.schema())?;
                 Stream { node: self.add(Filter(predicate), &[input.node]), ..input }
             }
@@ -285,10 +357,8 @@ impl<'a> Compiler<'a> {
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate)?,
             LogicalPlan::Window(window) => self.over(window)?,
             LogicalPlan::Join(join) => self.join(join)?,
-            LogicalPlan::Sort(_) | LogicalPlan::Limit(_) => {
-                let reason = "A stream has no end, so a job cannot run ORDER BY or LIMIT";
-                return Err(Refusal::unsupported(reason, "Sort and limit when you query the job's result"));
-            }
+            LogicalPlan::Limit(limit) => self.limit(limit)?,
+            LogicalPlan::Sort(sort) => self.sort(sort)?,
             LogicalPlan::EmptyRelation(_) | LogicalPlan::Values(_) => {
                 let reason = "Every part of a job's query must read a topic";
                 return Err(Refusal::unsupported(
@@ -301,38 +371,55 @@ impl<'a> Compiler<'a> {
                 return Err(Refusal::unsupported(reason, "Run the statement as a query"));
             }
         };
-        self.compiled.push((plan, stream.clone()));
+        let is_renaming = matches!(plan, LogicalPlan::SubqueryAlias(_));
+        if !is_renaming && self.nodes[stream.node].operator.durable().is_some() {
+            self.description.stateful_plans.push(plan.display_indent_schema().to_string());
+        }
+        if is_shared {
+            self.compiled.push((plan, stream.clone()));
+        }
         Ok(stream)
     }
 
-    /// The rows of `plan`, which `consumer` needs to be final.
-    fn appending(&mut self, plan: &'a LogicalPlan, consumer: &str) -> Result<Stream, Refusal> {
+    /// The rows of `plan`, for a `consumer` that knows neither lookups nor slices.
+    fn rows(&mut self, plan: &'a LogicalPlan, consumer: &str) -> Result<Stream, Refusal> {
         let stream = self.stream(plan)?;
-        if stream.table.is_some() {
-            return Err(stray_table(consumer));
+        if stream.is_lookup {
+            let reason = format!("A table with FOR SYSTEM_TIME cannot feed {consumer}");
+            return Err(Refusal::unsupported(reason, "Put that table on the right side of a join with a stream"));
         }
-        if stream.is_updating {
-            let reason =
-                format!("The result of a GROUP BY without a window keeps changing, so it cannot feed {consumer}");
-            let alternative =
-                "Group by a window, or create a materialized view and query it or look it up with FOR SYSTEM_TIME";
-            return Err(Refusal::unsupported(reason, alternative));
+        if stream.slices.is_some() {
+            return Err(slices::misplaced());
         }
         Ok(stream)
     }
 
     fn scan(&mut self, scan: &TableScan) -> Result<Stream, Refusal> {
         let Read { input, is_lookup, .. } = self.read_of(scan)?;
-        let schema = self.entry_schema(input)?;
+        let source = &self.inputs[input];
+        let schema = DFSchema::try_from(projected(source, &self.entry_columns[&input]))?;
         let names: Vec<&String> = scan.projected_schema.fields().iter().map(|field| field.name()).collect();
         let column = |name: &&String| Expression::new(&Expr::Column(Column::new_unqualified(*name)), &schema);
         let node = self.add_projection(names.iter().map(column).collect::<Result<_, _>>()?, self.entries[&input].node);
-        if is_lookup {
-            let columns = names.iter().position(|name| *name == "_key").into_iter().collect();
-            let key = Some(vec![KeyPart { name: "_key".to_owned(), columns }]);
-            return Ok(Stream { node, times: vec![None; names.len()], key, table: Some(input), ..Stream::default() });
+        if let Some(key) = &source.key {
+            let name = |at: &usize| source.schema.field(*at).name();
+            let position = |at: &usize| names.iter().position(|own| *own == name(at));
+            let whole_key = key.first().filter(|_| source.unique_columns.is_some());
+            let part = |at| KeyPart {
+                name: name(at).clone(),
+                columns: [at].into_iter().chain(whole_key).filter_map(position).collect(),
+            };
+            return Ok(Stream {
+                node,
+                times: vec![None; names.len()],
+                key: Some(source.unique_columns.as_ref().unwrap_or(key).iter().map(part).collect()),
+                is_updating: true,
+                is_lookup,
+                snapshot: Some(self.entries[&input].node),
+                ..Stream::default()
+            });
         }
-        let time = Time { family: family(input), shift: 0, kind: Kind::Event };
+        let time = Time { family: family(input), shift: 0, kind: Kind::Event, path: event_time(source)?.1 };
         let times = names.iter().map(|name| (**name == self.inputs[input].time_column).then_some(time)).collect();
         Ok(Stream { node, times, inputs: BTreeSet::from([input]), ..Stream::default() })
     }
@@ -341,15 +428,20 @@ impl<'a> Compiler<'a> {
         let mut stream = self.stream(&projection.input)?;
         let schema = projection.input.schema();
         let is_stray_window = |expr: &Expr| {
-            let is_window =
-                matches!(TimeFunction::called_by(expr), Some((TimeFunction::Tumble | TimeFunction::Hop, ..)));
-            Ok(is_window && time_of(expr, schema, &stream.times).is_none())
+            // Over rows that change, a window is an ordinary group that never closes.
+            let needs_time = match TimeFunction::called_by(expr) {
+                Some((TimeFunction::Tumble | TimeFunction::Hop | TimeFunction::ZonedStarts, ..)) => !stream.is_updating,
+                Some((TimeFunction::Slice, ..)) => true,
+                _ => false,
+            };
+            Ok(needs_time && time_of(expr, schema, &stream.times).is_none())
         };
         for expr in &projection.expr {
             if expr.exists(is_stray_window)? {
                 return Err(no_event_time());
             }
         }
+        stream.slices = slices::after(projection, &stream)?;
         let expressions = projection.expr.iter().map(|expr| Expression::new(expr, schema));
         stream.node = self.add_projection(expressions.collect::<Result<_, _>>()?, stream.node);
         stream.times = projection.expr.iter().map(|expr| time_of(expr, schema, &stream.times)).collect();
@@ -368,7 +460,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn unnest(&mut self, unnest: &'a logical::Unnest) -> Result<Stream, Refusal> {
-        let input = self.appending(&unnest.input, "UNNEST")?;
+        let input = self.rows(&unnest.input, "UNNEST")?;
         let lists: Vec<usize> = unnest.list_type_columns.iter().map(|(at, _)| *at).collect();
         if unnest.list_type_columns.iter().any(|(_, list)| list.depth != 1) {
             return Err(Refusal::unsupported(
@@ -376,61 +468,54 @@ impl<'a> Compiler<'a> {
                 "Put the inner UNNEST into a subquery",
             ));
         }
-        let hop = match lists.as_slice() {
-            &[at] => input.times[at].and_then(|time| match time.kind {
-                Kind::Starts { slide, size } => Some((slide, Time { kind: Kind::Window { to_end: size }, ..time })),
+        let time_of = |source: &usize| {
+            let time = input.times[*source].filter(|_| !unnest.struct_type_columns.contains(source))?;
+            match time.kind {
+                _ if !lists.contains(source) => Some(time),
+                Kind::Starts { size } if lists.len() == 1 => Some(Time { kind: Kind::Window { to_end: size }, ..time }),
+                Kind::Zoned(_) if lists.len() == 1 => Some(time),
                 _ => None,
-            }),
-            _ => None,
-        };
-        // After HOP, the watermark of a row fits only the row's window.
-        let time_of = |source: &usize| match hop {
-            Some((_, start)) => lists.contains(source).then_some(start),
-            None => input.times[*source].filter(|_| !lists.contains(source)),
+            }
         };
         let times = unnest.dependency_indices.iter().map(time_of).collect();
         let structs = unnest.struct_type_columns.clone();
         let schema = plain_schema(&unnest.schema);
-        let node = self.add(Unnest { lists, structs, slide: hop.map_or(0, |(slide, _)| slide), schema }, &[input.node]);
-        Ok(Stream { node, times, inputs: input.inputs, ..Stream::default() })
+        let node = self.add(Unnest { lists, structs, schema }, &[input.node]);
+        Ok(Stream { node, times, key: None, ..input })
     }
 
     fn union(&mut self, union: &'a logical::Union) -> Result<Stream, Refusal> {
-        let branches = union.inputs.iter().map(|input| self.appending(input, "UNION ALL"));
+        let branches = union.inputs.iter().map(|input| self.rows(input, "UNION ALL"));
         let branches = branches.collect::<Result<Vec<_>, _>>()?;
         let time = |at: usize| united(&branches.iter().map(|branch| branch.times[at]).collect::<Option<Vec<_>>>()?);
         Ok(Stream {
             node: self.add(Pass, &branches.iter().map(|branch| branch.node).collect::<Vec<_>>()),
             times: (0..union.schema.fields().len()).map(time).collect(),
+            is_updating: branches.iter().any(|branch| branch.is_updating),
             inputs: branches.iter().flat_map(|branch| branch.inputs.iter().copied()).collect(),
             ..Stream::default()
         })
     }
 }
 
-/// The columns that a job reads whatever the query selects: the event time, or `_key` and `_value` of a lookup table.
-fn required_columns(input: &Input, read: &Read) -> Result<Vec<usize>, Refusal> {
-    let name = &input.name;
-    let index_of = |column: &str| {
-        input.schema.index_of(column).map_err(|_| Refusal::Invalid(format!("{name} has no column {column}.")))
-    };
-    if read.is_lookup {
-        if !input.is_compacted {
-            let reason = format!("A lookup needs a compacted topic, and {name} is not compacted");
-            return Err(Refusal::unsupported(reason, "Set cleanup.policy=compact, or look up a materialized view"));
-        }
-        return Ok(vec![index_of("_key")?, index_of("_value")?]);
+/// The refusal of `FOR SYSTEM_TIME` on a topic of events.
+pub fn not_a_table(name: &str) -> Refusal {
+    let reason = format!("A lookup needs a table, and {name} is not compacted or is declared as a source of events");
+    Refusal::unsupported(reason, "Set cleanup.policy=compact, or declare the source with envelope = 'upsert'")
+}
+
+fn projected(input: &Input, columns: &[usize]) -> SchemaRef {
+    schema_of(columns.iter().map(|at| input.schema.field(*at)).map(|field| (field.name().as_str(), field.data_type())))
+}
+
+fn event_time(input: &Input) -> Result<(usize, FieldPath), Refusal> {
+    if let Some((index, column)) = input.schema.column_with_name(&input.time_column)
+        && let Some((path, DataType::Timestamp(TimeUnit::Microsecond, _))) =
+            FieldPath::find(column.data_type(), &input.time_fields)
+    {
+        return Ok((index, path));
     }
-    if input.is_updating {
-        let reason = format!("The rows of {name} keep changing, so a job cannot read {name} as a stream");
-        return Err(Refusal::unsupported(
-            reason,
-            "Look it up with FOR SYSTEM_TIME AS OF PROCTIME(), or read its source",
-        ));
-    }
-    let time = index_of(&input.time_column)?;
-    if !matches!(input.schema.field(time).data_type(), DataType::Timestamp(TimeUnit::Microsecond, _)) {
-        return Err(Refusal::Invalid(format!("The event time {} of {name} is no TIMESTAMP.", input.time_column)));
-    }
-    Ok(vec![time])
+    let Input { name, time_column, .. } = input;
+    let depth = FieldPath::DEPTH_MAX;
+    Err(Refusal::Invalid(format!("The event time {time_column} of {name} is no TIMESTAMP within {depth} levels.")))
 }

@@ -3,9 +3,11 @@
 //!
 //! Owns: that knowledge. Must not know: operators.
 
+use crate::flow::FieldPath;
 use crate::functions::TimeFunction;
 use crate::graph::TimeColumn;
 use crate::syntax::fixed_length_us;
+use crate::zones::ZonedWindows;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
@@ -18,6 +20,8 @@ pub(super) struct Time {
     pub family: u64,
     pub shift: i64,
     pub kind: Kind,
+    /// The field that holds the time, if the column is a struct.
+    pub path: FieldPath,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
@@ -29,9 +33,11 @@ pub(super) enum Kind {
     },
     /// The list of a record's hopping windows, before `UNNEST`.
     Starts {
-        slide: i64,
         size: i64,
     },
+    /// The start of a window in a time zone, or a list of those. Such a window has no fixed length, so `shift` bounds
+    /// the window's end.
+    Zoned(ZonedWindows),
 }
 
 pub(super) fn family(parts: impl Hash) -> u64 {
@@ -42,7 +48,26 @@ pub(super) fn family(parts: impl Hash) -> u64 {
 
 impl Time {
     pub fn at(self, index: usize) -> TimeColumn {
-        TimeColumn { index, shift: self.shift }
+        TimeColumn { index, path: self.path, shift: self.shift, zoned: self.zoned() }
+    }
+
+    pub fn zoned(self) -> Option<ZonedWindows> {
+        if let Kind::Zoned(windows) = self.kind { Some(windows) } else { None }
+    }
+
+    /// The usual distance to the end of the window, if this time is a bound of one.
+    pub fn to_end(self) -> Option<i64> {
+        match self.kind {
+            Kind::Window { to_end } => Some(to_end),
+            Kind::Zoned(windows) => Some(windows.size()),
+            Kind::Event | Kind::Starts { .. } => None,
+        }
+    }
+
+    /// Whether each of the two times tells the other. The start and the end of a zoned window have two families.
+    pub fn is_same_window(self, other: Time) -> bool {
+        let end_family = |time: Time| if time.zoned().is_some() { family(time.family) } else { time.family };
+        end_family(self) == end_family(other)
     }
 
     /// The same values, arriving `length` later.
@@ -53,6 +78,7 @@ impl Time {
     pub fn plus(self, length: i64) -> Option<Time> {
         let kind = match self.kind {
             Kind::Window { to_end } => Kind::Window { to_end: to_end.checked_sub(length)? },
+            Kind::Zoned(_) if length != 0 => return None,
             other => other,
         };
         // 2^58 µs are 9,000 years. The bound keeps all later sums of shifts and times inside `i64`.
@@ -65,22 +91,58 @@ impl Time {
 pub(super) fn time_of(expr: &Expr, schema: &DFSchema, times: &[Option<Time>]) -> Option<Time> {
     let (base, length) = without_constants(expr);
     let time = match (base, TimeFunction::called_by(base)) {
-        (Expr::Column(column), _) => times[schema.maybe_index_of_column(column)?]?,
+        (_, None) => {
+            let (index, path) = field_of(base, schema)?;
+            Time { path: times[index]?.path.after(path)?, ..times[index]? }
+        }
+        (_, Some((TimeFunction::ZonedStarts, time, _))) => {
+            let time = time_of(time, schema, times).filter(|time| time.zoned().is_none())?;
+            let windows = TimeFunction::zoned_windows(base)?;
+            Time { family: family((time, windows)), kind: Kind::Zoned(windows), ..time }
+        }
+        (_, Some((TimeFunction::ZonedEnd, start, _))) => {
+            let kind = Kind::Zoned(TimeFunction::zoned_windows(base)?);
+            let start = time_of(start, schema, times).filter(|start| start.kind == kind)?;
+            Time { family: family(start.family), shift: start.shift + 1, kind: Kind::Window { to_end: 0 }, ..start }
+        }
         (_, Some((function, time, lengths))) => {
             let time = time_of(time, schema, times)?;
             let (size, kind) = match (function, lengths.as_slice()) {
-                (TimeFunction::Tumble, &[size]) => (size, Kind::Window { to_end: size }),
-                (TimeFunction::Hop, &[slide, size]) => (size, Kind::Starts { slide, size }),
+                (TimeFunction::Tumble, &[size]) | (TimeFunction::Slice, &[_, size]) => {
+                    (size, Kind::Window { to_end: size })
+                }
+                (TimeFunction::Hop, &[_, size]) => (size, Kind::Starts { size }),
                 _ => return None,
             };
             // A window is open while its end is above the watermark.
             Time { family: family((time, lengths)), kind, ..time.plus(1i64.checked_sub(size)?)? }
         }
-        _ => return None,
     };
-    let is_exact =
-        matches!(expr.get_type(schema), Ok(DataType::Timestamp(TimeUnit::Microsecond, _) | DataType::List(_)));
+    let is_exact = matches!(
+        expr.get_type(schema),
+        Ok(DataType::Timestamp(TimeUnit::Microsecond, _) | DataType::List(_) | DataType::Struct(_))
+    );
     time.plus(length).filter(|_| is_exact)
+}
+
+/// The column that `expr` is or reaches into, and the field inside that column.
+pub(super) fn field_of(mut expr: &Expr, schema: &DFSchema) -> Option<(usize, FieldPath)> {
+    let mut names = Vec::new();
+    while let Expr::ScalarFunction(call) = expr
+        && call.name() == "get_field"
+    {
+        let (inner, own) = call.args.split_first()?;
+        names.splice(..0, own.iter().map(|name| name.as_literal()?.try_as_str()?).collect::<Option<Vec<_>>>()?);
+        expr = inner;
+    }
+    let index = schema.maybe_index_of_column(expr.try_as_col()?)?;
+    Some((index, FieldPath::find(schema.field(index).data_type(), &names)?.0))
+}
+
+/// The column and its time, if `expr` reads that time unchanged.
+pub(super) fn time_column(expr: &Expr, schema: &DFSchema, times: &[Option<Time>]) -> Option<(usize, Time)> {
+    let (index, path) = field_of(expr, schema)?;
+    Some((index, times[index].filter(|time| time.path == path)?))
 }
 
 /// Splits `expr` into a time and the constant length that `expr` adds to it.
@@ -120,8 +182,11 @@ pub(super) fn without_constants(mut expr: &Expr) -> (&Expr, i64) {
 /// The times of one column of `UNION ALL`, from the times of that column in each branch.
 pub(super) fn united(branches: &[Time]) -> Option<Time> {
     let first = branches.first()?;
+    if branches.iter().any(|time| time.path != first.path || time.zoned() != first.zoned()) {
+        return None;
+    }
     let shift = branches.iter().map(|time| time.shift).min()?;
     let parts: Vec<(u64, i64)> = branches.iter().map(|time| (time.family, time.shift - shift)).collect();
     let kind = if branches.iter().all(|time| time.kind == first.kind) { first.kind } else { Kind::Event };
-    Some(Time { family: family(parts), shift, kind })
+    Some(Time { family: family(parts), shift, kind, ..*first })
 }

@@ -3,20 +3,21 @@
 //!
 //! Owns: that SQL. Must not know: operators.
 //!
-//! Queries and jobs share the SQL of tumbling and hopping windows. A query finds sessions and the latest rows by
-//! sorting, which a job cannot do. A job therefore gets markers, which the compiler turns into operators.
+//! Queries and jobs share the SQL of tumbling and hopping windows. A query finds sessions by sorting,
+//! which a job cannot do. A job therefore gets markers, which the compiler turns into operators.
 
 use super::parse::{expression, table};
 use super::window::{Shape, Window};
 use super::{arguments_of, column_of, listed};
 use crate::Refusal;
 use crate::functions::LAST_MILLISECOND_US;
-use crate::functions::TimeFunction::{Hop, Session, Shift, Tumble};
+use crate::functions::TimeFunction::{Hop, Session, Shift, Slice, Tumble, ZonedEnd, ZonedStarts};
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinConstraint,
     JoinOperator, ObjectName, Select, SelectItem, Statement, TableAlias, TableFactor, TableVersion, TableWithJoins,
-    Value, VisitMut, VisitorMut, visit_expressions, visit_expressions_mut,
+    Value, VisitMut, Visitor, VisitorMut, visit_expressions, visit_expressions_mut,
 };
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 /// A job's plan scans a lookup table under the table's name with this ending. No topic's name has a space.
@@ -28,6 +29,29 @@ pub(crate) const LOOKUP_SUFFIX: &str = " FOR SYSTEM_TIME";
 /// [`crate::compile`] lowers by itself.
 pub fn lower(statement: &mut Statement) -> Result<(), Refusal> {
     statement.visit(&mut Lowering::Query).break_value().map_or(Ok(()), Err)
+}
+
+/// The names of the tables that have `FOR SYSTEM_TIME`. A query's caller must refuse such a table if it has no key.
+pub fn lookup_tables(statement: &Statement) -> Vec<String> {
+    struct Names(Vec<String>);
+    impl Visitor for Names {
+        type Break = Infallible;
+
+        fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Infallible> {
+            if let TableFactor::Table { name, version: Some(_), .. } = factor {
+                self.0.push(planned_name(name));
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut names = Names(Vec::new());
+    let ControlFlow::Continue(()) = datafusion::sql::sqlparser::ast::Visit::visit(statement, &mut names);
+    names.0
+}
+
+fn planned_name(name: &ObjectName) -> String {
+    let last = visible_name(name, None);
+    if last.quote_style.is_some() { last.value } else { last.value.to_lowercase() }
 }
 
 pub(crate) fn lower_for_job(statement: &mut Statement) -> Result<(), Refusal> {
@@ -64,9 +88,9 @@ impl VisitorMut for Lowering {
 impl Lowering {
     fn table(self, factor: &mut TableFactor) -> Result<(), Refusal> {
         let TableFactor::Table { name, alias, with_hints, version, .. } = factor else { return Ok(()) };
-        let subquery = match (Window::of(with_hints)?, version) {
+        let subquery = match (Window::of(with_hints, &visible_name(name, alias.as_ref()))?, version) {
             (None, None) => return Ok(()),
-            (Some(window), _) => windows(name, &window)?,
+            (Some(window), _) => windows(self, name, &window)?,
             (None, Some(version)) => self.latest_rows(name, version)?,
         };
         let outer = alias.take();
@@ -85,16 +109,8 @@ impl Lowering {
             return Err(Refusal::unsupported(reason, "Write FOR SYSTEM_TIME AS OF PROCTIME()"));
         }
         Ok(match self {
-            Lowering::Query => format!(
-                "SELECT * EXCEPT (__age) FROM (SELECT *, \
-                 row_number() OVER (PARTITION BY _key ORDER BY _offset DESC) AS __age FROM {name}) AS __versions \
-                 WHERE __age = 1 AND _value IS NOT NULL"
-            ),
-            Lowering::Job => {
-                let topic = visible_name(name, None);
-                let topic = if topic.quote_style.is_some() { topic.value } else { topic.value.to_lowercase() };
-                format!("SELECT * FROM {}", Ident::with_quote('"', topic + LOOKUP_SUFFIX))
-            }
+            Lowering::Query => format!("SELECT * FROM {name}"),
+            Lowering::Job => format!("SELECT * FROM {}", Ident::with_quote('"', planned_name(name) + LOOKUP_SUFFIX)),
         })
     }
 
@@ -105,7 +121,9 @@ impl Lowering {
         else {
             return Ok(());
         };
-        let Some(Window { time, shape: Shape::Session { gap_us, keys: declared } }) = Window::of(with_hints)? else {
+        let Some(Window { time, shape: Shape::Session { gap_us, keys: declared } }) =
+            Window::of(with_hints, &visible_name(name, alias.as_ref()))?
+        else {
             return Ok(());
         };
         let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return Err(misplaced_session()) };
@@ -146,21 +164,40 @@ fn visible_name(name: &ObjectName, alias: Option<&TableAlias>) -> Ident {
     alias.map(|alias| &alias.name).or_else(own).cloned().unwrap_or_else(|| Ident::new("__table"))
 }
 
-fn windows(name: &ObjectName, Window { time, shape }: &Window) -> Result<String, Refusal> {
-    let (start, size_us) = match *shape {
-        Shape::Tumble { size_us } => (format!("{Tumble}({time}, {size_us})"), size_us),
-        Shape::Hop { slide_us, size_us } => (format!("unnest({Hop}({time}, {slide_us}, {size_us}))"), size_us),
-        Shape::Session { .. } => return Err(misplaced_session()),
+fn windows(lowering: Lowering, name: &ObjectName, Window { time, shape }: &Window) -> Result<String, Refusal> {
+    let rows = |start: String| format!("SELECT *, {start} AS window_start FROM {name}");
+    let (starts, size_us) = match (shape, lowering) {
+        (Shape::Tumble { size_us }, _) => (rows(format!("{Tumble}({time}, {size_us})")), size_us),
+        (Shape::Hop { slide_us, size_us }, _) => {
+            (rows(format!("unnest({Hop}({time}, {slide_us}, {size_us}))")), size_us)
+        }
+        (Shape::LongHop { slide_us, size_us }, Lowering::Job) => {
+            (rows(format!("{Slice}({time}, {slide_us}, {size_us})")), size_us)
+        }
+        // `unnest` would hold all copies of a batch in memory at once. A cross join makes one copy after the other.
+        (Shape::LongHop { slide_us, size_us }, Lowering::Query) => {
+            let ages = format!("(SELECT unnest(range(0, {size_us}, {slide_us})) AS __age) AS __ages");
+            let start = format!("{Shift}({Tumble}({time}, {slide_us}), -__age)");
+            (format!("SELECT __rows.*, {start} AS window_start FROM {ages} CROSS JOIN {name} AS __rows"), size_us)
+        }
+        (Shape::Zoned { slide_us, size_us, zone }, _) => {
+            (rows(format!("unnest({ZonedStarts}({time}, {slide_us}, {size_us}, '{zone}'))")), size_us)
+        }
+        (Shape::Session { .. }, _) => return Err(misplaced_session()),
     };
-    let last_us = size_us - LAST_MILLISECOND_US;
+    let [end, last] = [0, LAST_MILLISECOND_US].map(|before_us| match shape {
+        Shape::Zoned { slide_us, zone, .. } => {
+            format!("{Shift}({ZonedEnd}(window_start, {slide_us}, {size_us}, '{zone}'), -{before_us})")
+        }
+        _ => format!("{Shift}(window_start, {})", size_us - before_us),
+    });
     Ok(format!(
-        "SELECT *, {Shift}(window_start, {size_us}) AS window_end, {Shift}(window_start, {last_us}) AS window_time \
-         FROM (SELECT *, {start} AS window_start FROM {name} WHERE {time} IS NOT NULL) AS __starts"
+        "SELECT *, {end} AS window_end, {last} AS window_time FROM ({starts} WHERE {time} IS NOT NULL) AS __starts"
     ))
 }
 
 /// Numbers the sessions of each key by counting the gaps before each row.
-fn sorted_sessions(rows: &str, visible: &Ident, keys: &[Expr], time: &Ident, gap_us: i64) -> String {
+fn sorted_sessions(rows: &str, visible: &Ident, keys: &[Expr], time: &Expr, gap_us: i64) -> String {
     let partition = if keys.is_empty() { String::new() } else { format!("PARTITION BY {}", listed(keys)) };
     let ordered = format!("OVER ({partition} ORDER BY {time})");
     let session =
@@ -176,7 +213,7 @@ fn sorted_sessions(rows: &str, visible: &Ident, keys: &[Expr], time: &Ident, gap
 }
 
 /// A session's bounds are known only at its end, so a job computes them as aggregates.
-fn bounds_as_aggregates(select: &mut Select, time: &Ident, gap_us: i64) -> Result<(), Refusal> {
+fn bounds_as_aggregates(select: &mut Select, time: &Expr, gap_us: i64) -> Result<(), Refusal> {
     let bounds = [
         expression(&format!("min({time})"))?,
         expression(&format!("{Shift}(max({time}), {gap_us})"))?,

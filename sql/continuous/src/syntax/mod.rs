@@ -12,12 +12,12 @@ mod parse;
 mod window;
 
 pub use dialect::Dialect;
-pub use lower::lower;
 pub(crate) use lower::{LOOKUP_SUFFIX, lower_for_job};
+pub use lower::{lookup_tables, lower};
 pub(crate) use parse::expression;
 pub use parse::parse;
 pub use window::duration_us;
-pub(crate) use window::fixed_length_us;
+pub(crate) use window::{WINDOWS_PER_RECORD_MAX, fixed_length_us};
 
 use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName};
 

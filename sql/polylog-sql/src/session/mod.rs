@@ -158,7 +158,8 @@ impl Session {
         let mut config =
             SessionConfig::new().with_default_catalog_and_schema(namespace, "public").with_target_partitions(threads);
         config.options_mut().execution.time_zone = Some("UTC".to_owned());
-        let catalog = Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker)), encode_key));
+        let catalog =
+            Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker)), encode_key, start.budget()));
         // The scan of an Iceberg table finds the statement's notices here.
         config.set_extension(catalog.clone());
         let context = SessionContext::new_with_config_rt(config, environment);
@@ -219,7 +220,7 @@ impl Session {
             Statement::Command(command) => Ok(Plan::Command(command)),
             Statement::Query(query) => Ok(Plan::Query(Box::new(self.wait(self.plan_query(*query).boxed_local())?))),
             Statement::Subscribe(subscribe) => {
-                let planned = subscribe.plan(&self.catalog, self.limits.child_memory_bytes_max / 3);
+                let planned = subscribe.plan(&self.catalog);
                 Ok(Plan::Subscribe(Box::new(self.wait(planned.boxed_local()).map_err(errors::failure_of_command)?)))
             }
             Statement::Insert(insert) => Ok(Plan::Insert(Box::new(self.wait(insert.plan(self).boxed_local())?))),

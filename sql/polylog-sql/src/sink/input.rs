@@ -9,8 +9,8 @@ use super::output::{Output, Rejection, quoted};
 use super::plan::PlannedInput;
 use super::reader::Observer;
 use super::state::Position;
-use super::stopped;
-use continuous::{Job, Read, Reject};
+use super::{now_ms, stopped};
+use continuous::{Job, Read, Reject, Version};
 use datafusion::arrow::array::BooleanArray;
 use datafusion::arrow::compute::filter_record_batch;
 use kafka_client::fetcher::{Fetched, Fetcher, Visit};
@@ -19,12 +19,17 @@ use kafka_client::{Client, ClientError};
 use sql_api::query::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use topics::{Broker, Decoder, failure_of};
+use topics::{Broker, Decoder, LOST, failure_of};
 
 /// A partition is idle after this long at its end.
-const IDLE: Duration = Duration::from_secs(10);
+pub const IDLE: Duration = Duration::from_secs(10);
 /// One fetch of a partition. Small fetches keep the partitions' event times close together.
 const FETCH_BYTES: usize = 1 << 20;
+/// The default of `delete.retention.ms`, for an owner who may not see the topic's settings.
+const TOMBSTONE_RETENTION_MS: i64 = 86_400_000;
+/// A quiet job commits this often that it is still at the end of its table. The first load of a table gets this much
+/// time beyond `delete.retention.ms`, or no job could ever read a topic that keeps its tombstones for milliseconds.
+const HOUR_MS: i64 = 3_600_000;
 
 pub struct Input {
     /// The input's number in the plan.
@@ -34,15 +39,46 @@ pub struct Input {
     advances_when_idle: bool,
     fetcher: Fetcher,
     decoder: Decoder,
-    /// The offset of each row in the decoder, and the rows that could not be decoded.
-    offsets: Vec<i64>,
-    bad_rows: Vec<usize>,
+    pending: Pending,
+    /// `None` if the topic holds events.
+    tombstones: Option<Tombstones>,
     /// The last moment at which each partition had unread offsets.
     busy_at: BTreeMap<i32, Instant>,
     /// The moment up to which `idle_advance` has moved the watermark.
     advanced_to: Instant,
     /// A lookup table's records before these offsets were checked by an earlier process of the job.
     checked_offsets: BTreeMap<i32, i64>,
+}
+
+/// The rows in the decoder.
+#[derive(Default)]
+struct Pending {
+    /// Whether the job gets each row.
+    is_taken: Vec<bool>,
+    /// One for each taken row.
+    offsets: Vec<i64>,
+    /// One for each taken row of a table.
+    versions: Vec<Version>,
+}
+
+impl Pending {
+    fn push_to(&mut self, job: &mut Job, input: usize, partition: i32, decoder: &mut Decoder) -> Result<(), Failure> {
+        let Pending { is_taken, offsets, versions } = std::mem::take(self);
+        let mut batch = decoder.finish();
+        if offsets.len() < is_taken.len() {
+            batch = filter_record_batch(&batch, &BooleanArray::from(is_taken)).map_err(stopped)?;
+        }
+        job.push(input, partition, batch, &offsets, &versions).map_err(stopped)
+    }
+}
+
+/// Compaction removes a tombstone after some time. A job that has not read it by then would keep the deleted row forever.
+struct Tombstones {
+    retention_ms: i64,
+    caught_up_at_ms: i64,
+    /// The value for the next commit. It follows `caught_up_at_ms` only when the job commits anyway, or once an hour.
+    saved_at_ms: i64,
+    has_read: bool,
 }
 
 /// A failure inside a walk over fetched records.
@@ -62,6 +98,14 @@ impl Input {
         saved: Option<&Position>,
     ) -> Result<Input, Failure> {
         let topic = client.topic(&planned.topic).map_err(failure_of)?;
+        let tombstones = planned.declared.columns.key().map(|_| {
+            let configs = client.topic_configs(&topic.name).unwrap_or_default();
+            let retention_ms =
+                configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(TOMBSTONE_RETENTION_MS);
+            let saved_at_ms =
+                saved.filter(|_| !read.is_lookup).and_then(|saved| saved.caught_up_at_ms).unwrap_or(now_ms() + HOUR_MS);
+            Tombstones { retention_ms, caught_up_at_ms: saved_at_ms, saved_at_ms, has_read: true }
+        });
         let saved = match saved {
             Some(saved) if saved.topic_id == topic.id => Some(&saved.next_offsets),
             Some(_) if !read.is_lookup => return Err(recreated(&topic.name)),
@@ -82,8 +126,8 @@ impl Input {
             advances_when_idle: planned.declared.event_time.advances_when_idle,
             fetcher: fetcher(&topic, starts),
             decoder: Decoder::new(broker, &planned.declared.columns, &read.projection),
-            offsets: Vec::new(),
-            bad_rows: Vec::new(),
+            pending: Pending::default(),
+            tombstones,
             busy_at: topic.indexes().into_iter().map(|partition| (partition, Instant::now())).collect(),
             advanced_to: Instant::now(),
             checked_offsets: saved.filter(|_| read.is_lookup).cloned().unwrap_or_default(),
@@ -92,7 +136,39 @@ impl Input {
     }
 
     pub fn position(&self) -> Position {
-        Position { topic_id: self.topic.id, next_offsets: self.fetcher.positions() }
+        Position {
+            topic_id: self.topic.id,
+            next_offsets: self.fetcher.positions(),
+            caught_up_at_ms: self.tombstones.as_ref().map(|it| it.saved_at_ms),
+        }
+    }
+
+    /// False if this is a table with unread records.
+    pub fn note_progress(&mut self) -> bool {
+        if self.tombstones.is_some() && self.backlogs().next().is_some() {
+            return false;
+        }
+        if let Some(tombstones) = &mut self.tombstones {
+            tombstones.caught_up_at_ms = now_ms();
+            if std::mem::take(&mut tombstones.has_read) || tombstones.caught_up_at_ms - tombstones.saved_at_ms > HOUR_MS
+            {
+                tombstones.saved_at_ms = tombstones.caught_up_at_ms;
+            }
+        }
+        true
+    }
+
+    /// The guesses and cuts of the decoder.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        self.decoder.remarks().map(|remark| format!("Topic {:?}: {remark}.", self.topic.name))
+    }
+
+    /// The partitions that are at their end, and still hold the watermark back.
+    pub fn quiet_partitions(&self) -> impl Iterator<Item = i32> {
+        let unread: BTreeMap<i32, u64> = self.backlogs().collect();
+        let active =
+            self.busy_at.iter().filter(|(_, busy_at)| busy_at.elapsed() < IDLE).map(|(partition, _)| *partition);
+        active.filter(move |partition| !unread.contains_key(partition))
     }
 
     /// The committed offsets that the job has not read, for each partition with such offsets.
@@ -174,21 +250,7 @@ impl Input {
     pub fn feed(&mut self, fetched: &Fetched, job: &mut Job, observer: &mut impl Observer) -> Result<(), Failure> {
         let partition = fetched.partition;
         let checked_offset = self.checked_offsets.get(&partition).copied().unwrap_or(0);
-        let Input { number, is_lookup, topic, fetcher, decoder, offsets, bad_rows, .. } = self;
-        let mut push = |decoder: &mut Decoder, offsets: &mut Vec<i64>, bad_rows: &mut Vec<usize>| {
-            let mut batch = decoder.finish();
-            if !bad_rows.is_empty() {
-                let mut is_sound = vec![true; offsets.len()];
-                bad_rows.drain(..).for_each(|row| is_sound[row] = false);
-                *offsets =
-                    offsets.iter().zip(&is_sound).filter(|(_, is_sound)| **is_sound).map(|(at, _)| *at).collect();
-                batch =
-                    filter_record_batch(&batch, &BooleanArray::from(is_sound)).map_err(|why| stopped(why.into()))?;
-            }
-            job.push(*number, partition, batch, offsets).map_err(stopped)?;
-            offsets.clear();
-            Ok(())
-        };
+        let Input { number, is_lookup, topic, fetcher, decoder, pending, tombstones, .. } = self;
         let walked = fetcher.walk(fetched, |offset, record| {
             decoder.push(partition, offset, record).map_err(Broken)?;
             let is_new = offset >= checked_offset;
@@ -197,7 +259,6 @@ impl Input {
                 observer.record((!*is_lookup).then_some((*number, partition, offset)), copy_counts);
             }
             if let Some(reason) = decoder.last_error() {
-                bad_rows.push(offsets.len());
                 let key = record.key.map(quoted);
                 let value = record.value.map(quoted);
                 let topic = Some(topic.name.as_str());
@@ -209,15 +270,38 @@ impl Input {
                     observer.reject(&rejection).map_err(Broken)?;
                 }
             }
-            offsets.push(offset);
+            let mut is_taken = decoder.last_error().is_none();
+            if tombstones.is_some()
+                && let Some(version) = decoder.last_change().version(partition, record)
+            {
+                // A bad record removes its key's earlier row, which must not pass for the current one.
+                pending.versions.push(Version { is_deletion: version.is_deletion || !is_taken, ..version });
+                is_taken = true;
+            }
+            pending.is_taken.push(is_taken);
+            if is_taken {
+                pending.offsets.push(offset);
+            }
             if decoder.is_full() {
-                push(decoder, offsets, bad_rows).map_err(Broken)?;
+                pending.push_to(job, *number, partition, decoder).map_err(Broken)?;
             }
             Ok(Visit::Taken)
         });
         walked.map_err(|Broken(failure)| failure)?;
-        if !offsets.is_empty() {
-            push(decoder, offsets, bad_rows)?;
+        if !decoder.is_empty() {
+            pending.push_to(job, *number, partition, decoder)?;
+        }
+        if let Some(tombstones) = tombstones {
+            tombstones.has_read = true;
+            if fetcher.take_gap() && now_ms() - tombstones.caught_up_at_ms > tombstones.retention_ms {
+                let message = format!(
+                    "The job was behind {:?} for longer than its delete.retention.ms, and compaction may have removed \
+                     deletions that the job has not read. A replay of the job reads the table again.",
+                    topic.name
+                );
+                // Each start reads a lookup table again.
+                return Err(Failure::new(if *is_lookup { LOST } else { "22000" }, message));
+            }
         }
         self.busy_at.insert(partition, Instant::now());
         Ok(())

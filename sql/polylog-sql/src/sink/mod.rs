@@ -15,12 +15,12 @@ mod reader;
 mod state;
 mod subscription;
 
-use continuous::Stop;
+use continuous::{Epoch, Stop};
 use output::{Output, Rejection, quoted};
 use reader::{Observer, Reader};
+use spill::Budget;
 use sql_api::job::{End, HEARTBEAT_MS, Object, Status};
 use sql_api::query::Failure;
-use sql_api::worker::Limits;
 use state::Progress;
 use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime};
@@ -36,9 +36,9 @@ pub use subscription::Subscription;
 const PENDING_BYTES_MAX: u64 = 16 << 20;
 
 /// Runs the job until it cannot go on.
-pub fn run(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut dyn FnMut(&Status)) -> End {
+pub fn run(broker: &Broker, name: &str, id: u64, budget: &Budget, report: &mut dyn FnMut(&Status)) -> End {
     let end_of = |Failure { code, message }| if code == LOST { End::Crashed(message) } else { End::Failed(message) };
-    let mut driver = match Driver::start(broker, name, id, limits) {
+    let mut driver = match Driver::start(broker, name, id, budget) {
         Ok(driver) => driver,
         Err(failure) => return end_of(failure),
     };
@@ -50,8 +50,8 @@ pub fn run(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut d
     end_of(failure)
 }
 
-fn stopped(stop: Stop) -> Failure {
-    Failure::new("54000", stop.to_string())
+fn stopped(stop: impl Into<Stop>) -> Failure {
+    Failure::new("54000", stop.into().to_string())
 }
 
 pub fn now_ms() -> i64 {
@@ -69,6 +69,7 @@ fn definition(broker: &Broker, name: &str, id: u64) -> Result<Object, Failure> {
 }
 
 struct Driver {
+    id: u64,
     reader: Reader,
     /// The columns of the results' keys.
     key: Option<Vec<usize>>,
@@ -79,35 +80,35 @@ struct Driver {
 }
 
 impl Driver {
-    fn start(broker: &Broker, name: &str, id: u64, limits: &Limits) -> Result<Driver, Failure> {
+    fn start(broker: &Broker, name: &str, id: u64, budget: &Budget) -> Result<Driver, Failure> {
         let object = definition(broker, name, id)?;
         let recipe: Recipe = serde_json::from_str(object.definition.plan.lines().nth(1).unwrap_or_default())
             .map_err(|why| Failure::new("XX001", format!("This worker cannot read the job's plan: {why}")))?;
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         let runtime = runtime.map_err(|why| Failure::new(LOST, why.to_string()))?;
-        // A restore holds the state twice: as it is stored, and as the operators keep it.
-        let mut job = runtime.block_on(recipe.compile(limits.child_memory_bytes_max / 3))?;
+        let recipe = recipe.upgraded()?;
+        let mut job = runtime.block_on(recipe.compile(budget))?;
         let mut output = Output::begin(broker, &object, &recipe)?;
         // A process of a replaced job may get here late. Without this check, it would delete its successor's state.
         definition(broker, name, id)?;
         let mut client = broker.kafka()?;
-        let stored = state::load(&mut client, &format!("{name}.state"), object.state_id.unwrap_or(id))?;
+        let state_id = object.state_id.unwrap_or(id);
+        let stored = state::load(&mut client, &format!("{name}.state"), state_id, budget)?;
         job.restore(stored.entries).map_err(stopped)?;
-        stored.stale_keys.iter().try_for_each(|key| output.forget_state(key))?;
-        match &stored.progress {
-            Some(progress) => output.counts = progress.counts,
-            // A replay must not keep rows that the new run never yields.
-            None if recipe.is_view => {
-                let rows = topics::latest_values(&mut client, &object.definition.topic)?;
-                rows.keys().try_for_each(|key| output.forget_row(key))?;
-            }
-            None => {}
+        output.counts = stored.progress.as_ref().map(|progress| progress.counts).unwrap_or_default();
+        // A replay must not keep rows that the new run never yields, nor a new query the rows of the old one.
+        let is_replacement = stored.progress.as_ref().is_some_and(|it| it.writer_id.unwrap_or(state_id) != id);
+        if (recipe.is_view && stored.progress.is_none()) || (is_replacement && job.can_emit_all()) {
+            let keys = state::live_keys(&mut client, &object.definition.topic, budget)?;
+            job.emit_all().map_err(stopped)?;
+            state::for_each_key(keys, |key| output.forget_row(key))?;
         }
+        state::for_each_key(stored.stale_keys, |key| output.forget_state(key))?;
         let reader = Reader::open(broker, client, &recipe, job, stored.progress.as_ref())?;
         let key = reader.job.key_columns().map(<[usize]>::to_vec).or(Some(recipe.key).filter(|key| !key.is_empty()));
         let epoch = Duration::from_millis(recipe.epoch_ms);
         let committed = stored.progress;
-        Ok(Driver { reader, key, epoch, output, committed, committed_at_ms: None })
+        Ok(Driver { id, reader, key, epoch, output, committed, committed_at_ms: None })
     }
 
     fn run(&mut self, report: &mut dyn FnMut(&Status)) -> Result<Infallible, Failure> {
@@ -125,7 +126,10 @@ impl Driver {
             }
             if reported.is_none_or(|at| at.elapsed() >= report_every) {
                 reported = Some(Instant::now());
-                report(&Status { note: self.reader.idle_note().map(str::to_owned), ..self.status() });
+                report(&Status {
+                    note: self.reader.notes().reduce(|all, note| format!("{all} {note}")),
+                    ..self.status()
+                });
             }
         }
     }
@@ -147,11 +151,18 @@ impl Driver {
             .inputs
             .iter()
             .try_for_each(|input| input.write_rejects(&epoch.rejects, &mut self.reader.client, &mut self.output))?;
-        epoch.rows.into_iter().try_for_each(|rows| self.output.rows(&rows, self.key.as_deref()))?;
+        let mut part = Some(epoch);
+        while let Some(Epoch { rows, state, .. }) = part {
+            rows.iter().try_for_each(|rows| self.output.rows(rows, self.key.as_deref()))?;
+            state.iter().try_for_each(|(key, value)| self.output.state(key, value.as_deref()))?;
+            part = self.reader.job.rest_of_epoch().map_err(stopped)?;
+        }
         self.output.copy_counts.clear();
-        epoch.state.into_iter().try_for_each(|(key, value)| self.output.state(&key, value.as_deref()))?;
-        let progress =
-            Progress::new(self.reader.inputs.iter().map(|it| (it.number, it.position())).collect(), self.output.counts);
+        let progress = Progress::new(
+            self.reader.inputs.iter().map(|it| (it.number, it.position())).collect(),
+            self.output.counts,
+            self.id,
+        );
         if !self.output.is_open && self.committed.as_ref() == Some(&progress) {
             return Ok(());
         }

@@ -39,6 +39,7 @@ pub struct Output {
     state: Target,
     encoding: Encoding,
     fails_on_error: bool,
+    is_updating: bool,
     parts: Parts,
     pub counts: Counts,
     pub copy_counts: EpochCounts,
@@ -105,6 +106,7 @@ impl Output {
             state,
             encoding: recipe.encoding,
             fails_on_error: recipe.fails_on_error,
+            is_updating: recipe.partition_count.is_some(),
             parts: Parts::default(),
             counts: Counts::default(),
             copy_counts: EpochCounts::default(),
@@ -158,6 +160,10 @@ impl Output {
                 let key = record.key.map(quoted);
                 let value = record.value.map(quoted);
                 self.reject(&Rejection { reason: &reason, key, value, copy_counts, ..Rejection::default() })?;
+                // The key's earlier row must not pass for the current one.
+                if self.is_updating && bytes > RECORD_BYTES_MAX && parts.key.len() < RECORD_BYTES_MAX {
+                    self.add(self.results, copy_counts, Some(&parts.key), None)?;
+                }
                 continue;
             }
             self.producer.add(&mut self.client, self.results, record).map_err(failure_of)?;

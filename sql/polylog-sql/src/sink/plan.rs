@@ -6,9 +6,10 @@
 use continuous::{Input, Job, Options, Refusal};
 use datafusion::sql::sqlparser::ast::Statement;
 use serde::{Deserialize, Serialize};
+use spill::Budget;
 use sql_api::query::Failure;
 use std::collections::BTreeMap;
-use topics::Declared;
+use topics::{Declared, Envelope};
 
 /// The second line of `Definition::plan`, after the output's columns. A new field needs a default for old plans.
 #[derive(Debug, Serialize, Deserialize)]
@@ -35,7 +36,9 @@ pub struct PlannedInput {
     pub name: String,
     pub topic: String,
     pub declared: Declared,
+    /// Only version 0.2.0 reads this flag. It is set for every table, so that such a worker refuses the job.
     pub is_view: bool,
+    /// Only version 0.2.0 sets this flag, where it allowed lookups.
     pub is_compacted: bool,
     /// Partitions that are missing here start at their first record.
     pub start_offsets: BTreeMap<i32, i64>,
@@ -59,6 +62,12 @@ fn failure_of(refusal: Refusal) -> Failure {
     Failure::new(code, refusal.to_string())
 }
 
+/// The fields from which another job has made the keys of its output.
+fn unique_columns(Declared { columns, key_columns, .. }: &Declared) -> Option<Vec<usize>> {
+    let position = |name: &String| columns.fields.iter().position(|field| field.name == *name);
+    key_columns.iter().map(position).collect::<Option<Vec<_>>>().filter(|positions| !positions.is_empty())
+}
+
 impl Recipe {
     pub fn parse(query: &str) -> Result<Statement, Failure> {
         match <[Statement; 1]>::try_from(continuous::parse(query).map_err(failure_of)?) {
@@ -67,24 +76,41 @@ impl Recipe {
         }
     }
 
-    pub async fn compile(&self, state_bytes_max: u64) -> Result<Job, Failure> {
-        self.compile_query(Recipe::parse(&self.query)?, state_bytes_max).await
+    /// A plan of version 0.2.0 has no envelopes. Its lookups read tables, and all its other inputs stay events.
+    pub fn upgraded(mut self) -> Result<Recipe, Failure> {
+        let mut statement = Recipe::parse(&self.query)?;
+        topics::respell(&mut statement, Vec::new());
+        let lookups = continuous::lookup_tables(&statement);
+        for input in self.inputs.iter_mut().filter(|input| input.is_compacted && lookups.contains(&input.name)) {
+            input.declared.columns.envelope = Envelope::Upsert;
+        }
+        Ok(self)
+    }
+
+    /// Whether `job`, which is this plan, reads a table other than by lookups.
+    pub fn follows_tables(&self, job: &Job) -> bool {
+        job.reads().iter().any(|read| !read.is_lookup && self.inputs[read.input].declared.columns.key().is_some())
+    }
+
+    pub async fn compile(&self, budget: &Budget) -> Result<Job, Failure> {
+        self.compile_query(Recipe::parse(&self.query)?, budget).await
     }
 
     /// Compiles `statement` in place of the stored text. A subscription has only a syntax tree, with its parameters.
-    pub async fn compile_query(&self, mut statement: Statement, state_bytes_max: u64) -> Result<Job, Failure> {
+    pub async fn compile_query(&self, mut statement: Statement, budget: &Budget) -> Result<Job, Failure> {
         let tables = self.inputs.iter().map(|input| (&input.name, &input.declared)).chain(&self.plain_views);
         crate::views::expand(&mut statement, &tables.collect())?;
-        let input = |PlannedInput { name, declared, is_view, is_compacted, .. }: &PlannedInput| Input {
+        let input = |PlannedInput { name, declared, .. }: &PlannedInput| Input {
             name: name.clone(),
             schema: declared.columns.schema(),
             time_column: declared.event_time.column.clone(),
             delay_ms: declared.event_time.delay_ms,
-            is_compacted: *is_compacted,
-            is_updating: *is_view,
+            time_fields: declared.event_time.fields.clone(),
+            key: declared.columns.key(),
+            unique_columns: unique_columns(declared),
         };
         let inputs: Vec<Input> = self.inputs.iter().map(input).collect();
-        let options = Options { is_view: self.is_view, state_ttl_ms: self.state_ttl_ms, state_bytes_max };
+        let options = Options { is_view: self.is_view, state_ttl_ms: self.state_ttl_ms, budget: budget.clone() };
         continuous::compile(statement, &inputs, &options).await.map_err(failure_of)
     }
 }

@@ -4,7 +4,7 @@
 //! Owns: the job's clock, and the order in which partitions are read. Must not know: where the results go.
 
 use super::hops::{CopyCounts, Origin};
-use super::input::Input;
+use super::input::{IDLE, Input};
 use super::output::Rejection;
 use super::state::Progress;
 use super::{Recipe, now_ms, stopped};
@@ -41,6 +41,8 @@ pub struct Reader {
     refreshed_at: Instant,
     /// No record and no clock moves the watermark.
     are_all_idle: bool,
+    /// Since when backlogs have waited for a partition that is at its end, and not yet idle.
+    held_since: Option<Instant>,
 }
 
 impl Reader {
@@ -60,37 +62,29 @@ impl Reader {
             input.refresh(&mut client, &mut job)?;
             inputs.push(input);
         }
-        Ok(Reader { job, client, inputs, refreshed_at: Instant::now(), are_all_idle: false })
+        Ok(Reader { job, client, inputs, refreshed_at: Instant::now(), are_all_idle: false, held_since: None })
     }
 
     /// Fetches each input once. The lookup tables are read to their ends between a record's fetch and its use.
     /// So a record meets every value that was committed before that record.
     pub fn read(&mut self, wait: Duration, observer: &mut impl Observer) -> Result<(), Failure> {
-        let Reader { job, client, inputs, refreshed_at, are_all_idle } = self;
+        let paused = self.leading_partitions();
+        let Reader { job, client, inputs, refreshed_at, are_all_idle, .. } = self;
         if refreshed_at.elapsed() >= REFRESH {
             *refreshed_at = Instant::now();
             inputs.iter_mut().try_for_each(|input| input.refresh(client, job))?;
         }
-        let backlogs = |input: &Input| input.backlogs().map(|(partition, _)| partition).collect::<Vec<_>>();
+        let backlog_count = inputs.iter().flat_map(Input::backlogs).count();
         let wait = match inputs.len() {
-            _ if inputs.iter().any(|input| input.backlogs().next().is_some()) => Duration::ZERO,
+            _ if backlog_count > paused.len() => Duration::ZERO,
             1 => wait,
             count => wait.min(SHARED_WAIT) / count as u32,
         };
-        let timed = inputs.iter().filter(|input| !input.is_lookup);
-        let watermarks =
-            timed.flat_map(|input| backlogs(input).into_iter().map(|at| job.partition_watermark(input.number, at)));
-        // A partition without a watermark gives no measure, and may never get one.
-        let slowest = watermarks.flatten().min();
+
         let were_all_idle = std::mem::replace(are_all_idle, true);
         let mut fetches: Vec<Vec<Fetched>> = Vec::new();
         for input in inputs.iter_mut().filter(|input| !input.is_lookup) {
-            let leads = |at: &i32| {
-                job.partition_watermark(input.number, *at)
-                    .zip(slowest)
-                    .is_some_and(|(own, slowest)| own - slowest > LEAD_MS_MAX)
-            };
-            let paused: BTreeSet<i32> = backlogs(input).into_iter().filter(leads).collect();
+            let paused = paused.iter().filter(|(number, _)| *number == input.number).map(|(_, at)| *at).collect();
             fetches.push(input.fetch(client, wait, paused)?);
             // The ends are fresh now, and every partition with new records wakes before any push.
             *are_all_idle &= input.mark_idle(job);
@@ -111,7 +105,33 @@ impl Reader {
                 input.feed(fetched, job, observer)?;
             }
         }
+        if inputs.iter_mut().map(Input::note_progress).filter(|is_caught_up| !is_caught_up).count() == 0 {
+            job.mark_caught_up();
+        }
         Ok(())
+    }
+
+    /// The backlogs that must wait, by input and partition. Reading on would open windows that cannot close yet.
+    fn leading_partitions(&mut self) -> Vec<(usize, i32)> {
+        let Reader { job, inputs, .. } = &*self;
+        let timed = || inputs.iter().filter(|input| job.uses_event_time(input.number));
+        let backlogs = timed().flat_map(|input| input.backlogs().map(|(at, _)| (input.number, at)));
+        // A backlog without a watermark gives no measure, and may never get one.
+        let backlogs =
+            Vec::from_iter(backlogs.filter_map(|place| Some((place, job.partition_watermark(place.0, place.1)?))));
+        let slowest = backlogs.iter().map(|(_, watermark)| *watermark).min().unwrap_or(i64::MIN);
+        // A partition at its end holds the watermark until it is idle. One that keeps getting old records never is, so the
+        // wait has an end, and the open windows then spill.
+        let quiet =
+            timed().flat_map(|input| input.quiet_partitions().map(|at| job.partition_watermark(input.number, at)));
+        let is_held = quiet.min().is_some_and(|quiet| slowest.saturating_sub(quiet.unwrap_or(i64::MIN)) > LEAD_MS_MAX);
+        self.held_since = is_held.then(|| self.held_since.unwrap_or_else(Instant::now));
+        let must_wait = self.held_since.is_some_and(|since| since.elapsed() < IDLE + IDLE / 10);
+        backlogs
+            .into_iter()
+            .filter(|(_, own)| must_wait || own - slowest > LEAD_MS_MAX)
+            .map(|(place, _)| place)
+            .collect()
     }
 
     pub fn end_epoch(&mut self) -> Result<Epoch, Failure> {
@@ -124,8 +144,9 @@ impl Reader {
         self.inputs.iter().flat_map(Input::backlogs).map(|(_, left)| left).sum()
     }
 
-    /// Says why open windows yield no rows, if idle partitions are the reason.
-    pub fn idle_note(&self) -> Option<&'static str> {
-        (self.are_all_idle && self.job.watermark().is_some() && self.job.state_bytes() > 0).then_some(ALL_IDLE)
+    /// Remarks for people: why open windows yield no rows, and what the decoders have guessed or cut.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        let is_waiting = self.are_all_idle && self.job.watermark().is_some() && self.job.state_bytes() > 0;
+        is_waiting.then(|| ALL_IDLE.to_owned()).into_iter().chain(self.inputs.iter().flat_map(Input::notes))
     }
 }

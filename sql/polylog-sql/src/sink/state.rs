@@ -7,8 +7,10 @@
 //! ```
 //! Invariant: a job uses only entries with its own id. Its first commit deletes the entries of earlier ids.
 
+use super::stopped;
 use kafka_client::Client;
 use serde::{Deserialize, Serialize};
+use spill::{Budget, SpillMap};
 use sql_api::query::Failure;
 use std::collections::BTreeMap;
 
@@ -30,6 +32,8 @@ pub struct Progress {
     /// By the input's number in the plan. A lookup table is read anew at each start, whatever its entry says.
     pub inputs: BTreeMap<usize, Position>,
     pub counts: Counts,
+    /// The id of the job that has written the output. It differs from the state's id after `CREATE OR REPLACE`.
+    pub writer_id: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -37,6 +41,8 @@ pub struct Position {
     /// Offsets mean nothing in a new topic of the same name.
     pub topic_id: [u8; 16],
     pub next_offsets: BTreeMap<i32, i64>,
+    /// For a table: the time from which `delete.retention.ms` protects the tombstones that the job has not read.
+    pub caught_up_at_ms: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,8 +54,8 @@ pub struct Counts {
 }
 
 impl Progress {
-    pub fn new(inputs: BTreeMap<usize, Position>, counts: Counts) -> Progress {
-        Progress { format: FORMAT, inputs, counts }
+    pub fn new(inputs: BTreeMap<usize, Position>, counts: Counts, writer_id: u64) -> Progress {
+        Progress { format: FORMAT, inputs, counts, writer_id: Some(writer_id) }
     }
 }
 
@@ -57,27 +63,49 @@ impl Progress {
 pub struct Stored {
     /// `None` before the job's first commit.
     pub progress: Option<Progress>,
-    pub entries: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub entries: SpillMap,
     /// The whole keys of earlier jobs of this name.
-    pub stale_keys: Vec<Vec<u8>>,
+    pub stale_keys: SpillMap,
 }
 
 /// Reads the state topic. The caller has fenced all earlier writers.
-pub fn load(client: &mut Client, topic: &str, job_id: u64) -> Result<Stored, Failure> {
+pub fn load(client: &mut Client, topic: &str, job_id: u64, budget: &Budget) -> Result<Stored, Failure> {
     let own = key_of(job_id, &[]);
-    let mut stored = Stored { progress: None, entries: BTreeMap::new(), stale_keys: Vec::new() };
-    for (key, value) in topics::latest_values(client, topic)? {
-        match key.strip_prefix(&own[..]) {
-            Some([]) => stored.progress = Some(read_progress(&value)?),
-            Some(own_key) => _ = stored.entries.insert(own_key.to_vec(), value),
-            None if is_state(&key) => stored.stale_keys.push(key),
-            None => {}
-        }
-    }
+    let mut stored = Stored { progress: None, entries: SpillMap::new(budget), stale_keys: SpillMap::new(budget) };
+    topics::visit_keyed(client, topic, |key, value| match key.strip_prefix(&own[..]) {
+        Some(own_key) => set(&mut stored.entries, own_key, value),
+        None if is_state(key) => set(&mut stored.stale_keys, key, value.and(Some(&[]))),
+        None => Ok(()),
+    })?;
+    stored.progress = stored.entries.remove(&[]).map_err(stopped)?.map(|value| read_progress(&value)).transpose()?;
     if stored.progress.is_none() && !stored.entries.is_empty() {
         return Err(unreadable("the state has lost its offsets"));
     }
     Ok(stored)
+}
+
+/// The keys of a topic that have no tombstone.
+pub fn live_keys(client: &mut Client, topic: &str, budget: &Budget) -> Result<SpillMap, Failure> {
+    let mut keys = SpillMap::new(budget);
+    topics::visit_keyed(client, topic, |key, value| set(&mut keys, key, value.and(Some(&[]))))?;
+    Ok(keys)
+}
+
+pub fn for_each_key(keys: SpillMap, mut visit: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
+    let mut outcome = Ok(());
+    let scanned = keys.scan(&[], |key, _| {
+        outcome = visit(key);
+        outcome.is_ok()
+    });
+    scanned.map_err(stopped).and(outcome)
+}
+
+fn set(map: &mut SpillMap, key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
+    let previous = match value {
+        Some(value) => map.insert(key, value.into()),
+        None => map.remove(key),
+    };
+    previous.map(drop).map_err(stopped)
 }
 
 fn read_progress(value: &[u8]) -> Result<Progress, Failure> {

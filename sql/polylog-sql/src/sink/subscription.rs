@@ -8,7 +8,7 @@ use super::Recipe;
 use super::hops::{CopyCounts, Origin};
 use super::output::Rejection;
 use super::reader::{Observer, Reader};
-use continuous::{Job, Reject, Rows};
+use continuous::{Epoch, Job, Reject, Rows};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::error::DataFusionError;
@@ -83,16 +83,18 @@ impl Subscription {
             }
             let epoch = reader.end_epoch()?;
             epoch.rejects.iter().try_for_each(|reject| rejects.reject(&rejection_of(reject, &recipe)))?;
-            if let Some(note) = reader.idle_note() {
-                rejects.notices.add(note.to_owned());
-            }
-            let nothing = epoch.rows.is_empty().then(|| RecordBatch::new_empty(schema.clone()));
-            for batch in epoch.rows.into_iter().map(|rows| with_operation(rows, &schema)).chain(nothing) {
-                let count = batch.num_rows().min(rows_left);
-                rows_left -= count;
-                if batches.blocking_send(Ok(batch.slice(0, count))).is_err() {
-                    return Ok(());
+            reader.notes().for_each(|note| rejects.notices.add(note));
+            let mut part = Some(epoch);
+            while let Some(Epoch { rows, .. }) = part {
+                let nothing = rows.is_empty().then(|| RecordBatch::new_empty(schema.clone()));
+                for batch in rows.into_iter().map(|rows| with_operation(rows, &schema)).chain(nothing) {
+                    let count = batch.num_rows().min(rows_left);
+                    rows_left -= count;
+                    if batches.blocking_send(Ok(batch.slice(0, count))).is_err() {
+                        return Ok(());
+                    }
                 }
+                part = reader.job.rest_of_epoch().map_err(super::stopped)?;
             }
         }
         Ok(())

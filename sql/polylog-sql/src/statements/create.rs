@@ -9,6 +9,7 @@ use super::replace::Replaced;
 use super::{find, noun, path_of};
 use crate::sink::{Encoding, PlannedInput, Recipe, avro_schema, is_state, output_columns};
 use crate::views::{self, Relations};
+use continuous::Job;
 use datafusion::arrow::datatypes::Schema;
 use kafka_client::Client;
 use kafka_client::topics::LATEST;
@@ -24,6 +25,8 @@ const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 const APPEND_ONLY: &[(&str, &str)] = &[("cleanup.policy", "delete")];
 /// A shorter epoch would mostly wait for its own commit, and a longer one would outlast its transaction.
 const EPOCHS_MS: std::ops::RangeInclusive<u64> = 50..=30_000;
+/// The default epoch of a job that follows a table.
+const TABLE_EPOCH_MS: u64 = 100;
 
 #[derive(Clone, Debug)]
 pub struct NewJob {
@@ -82,6 +85,10 @@ pub(super) fn json(plan: &impl serde::Serialize) -> String {
 
 /// A keyed result fills the record's key and body itself, so a column of either name would read back as another value.
 fn check_keyed(schema: &Schema, key: &[usize], columns: &Columns) -> Result<(), Failure> {
+    // Only a `*` selects `_error`, and its author has not asked for the other system columns either.
+    if schema.column_with_name(SystemColumn::Error.name()).is_some() {
+        return Ok(());
+    }
     for (at, field) in schema.fields().iter().enumerate() {
         let is_replaced = match SystemColumn::named(field.name()) {
             Some(SystemColumn::Key) => key.len() != 1 || key[0] != at,
@@ -125,7 +132,11 @@ impl NewJob {
         let recipe = Recipe { query: self.query.clone(), is_view: kind == Kind::View, ..recipe };
         let options = self.options.clone();
         let mut recipe = catalog.ask(move |_, client| NewJob::fix_start(&options, client, recipe)).await?;
-        let job = recipe.compile(u64::MAX).await?;
+        let job = recipe.compile(catalog.budget()).await?;
+        NewJob::explain(catalog, &self.options, &recipe, &job);
+        if self.options.text("epoch").is_none() && recipe.follows_tables(&job) {
+            recipe.epoch_ms = TABLE_EPOCH_MS;
+        }
         let schema = job.output_schema();
         let mut columns = output_columns(&schema)?;
         let is_updating = job.key_columns().is_some();
@@ -135,7 +146,9 @@ impl NewJob {
         }
         if let Some(names) = self.options.text("key") {
             if is_updating {
-                return Err(invalid("this result is keyed by its GROUP BY, so leave the option key out".to_owned()));
+                return Err(invalid(
+                    "this result is keyed by its GROUP BY or by its tables, so leave the option key out".to_owned(),
+                ));
             }
             let position = |name: &str| {
                 let found = schema.fields().iter().position(|field| field.name().eq_ignore_ascii_case(name.trim()));
@@ -161,6 +174,16 @@ impl NewJob {
         Ok(kind)
     }
 
+    /// Tells the author of a job or a subscription about its surprising consequences.
+    pub fn explain(catalog: &Catalog, options: &Options, recipe: &Recipe, job: &Job) {
+        job.notices().for_each(|text| catalog.notice(text.to_owned()));
+        if options.text("start").is_some_and(|start| !start.eq_ignore_ascii_case("earliest"))
+            && recipe.follows_tables(job)
+        {
+            catalog.notice("the option start applies only to events; a table is always read whole".to_owned());
+        }
+    }
+
     pub fn topic(&self) -> &str {
         self.options.text("topic").unwrap_or(&self.name)
     }
@@ -175,8 +198,8 @@ impl NewJob {
             name: name.clone(),
             topic: relation.topic.name.clone(),
             declared: relation.declared.clone(),
-            is_view: relation.is_view,
-            is_compacted: relation.is_compacted(),
+            is_view: relation.declared.columns.key().is_some(),
+            is_compacted: false,
             start_offsets: BTreeMap::new(),
             topic_id: relation.topic.id,
         };
@@ -277,7 +300,7 @@ impl NewJob {
                 None => return Err(invalid(format!("start is {text:?}, but must be earliest, latest or a time"))),
             },
         };
-        for input in &mut recipe.inputs {
+        for input in recipe.inputs.iter_mut().filter(|input| input.declared.columns.key().is_none()) {
             let topic = client.topic(&input.topic).map_err(failure_of)?;
             let mut offsets_at = |time| {
                 let asked: Vec<_> = topic.indexes().into_iter().map(|partition| (partition, time)).collect();

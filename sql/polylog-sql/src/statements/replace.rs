@@ -11,6 +11,7 @@ use crate::sink::{Encoding, PlannedInput, Recipe};
 use continuous::Job;
 use kafka_client::transactions::TransactionalProducer;
 use serde::de::DeserializeOwned;
+use spill::Budget;
 use sql_api::job::{Definition, Kind, Object, Replacement, State};
 use sql_api::query::Failure;
 use std::time::Duration;
@@ -30,7 +31,7 @@ impl Replaced {
 
     /// Compares a job with its successor `new`, whose `recipe` inherits what must not change.
     pub async fn of_job(object: Object, new: &NewJob, recipe: &mut Recipe, job: &Job) -> Result<Replaced, Failure> {
-        let old: Recipe = plan_line(&object, 1)?;
+        let old = plan_line::<Recipe>(&object, 1)?.upgraded()?;
         let topic = &object.definition.topic;
         if new.topic() == topic {
             if old.partition_count.is_some() != job.key_columns().is_some() {
@@ -58,7 +59,7 @@ impl Replaced {
         } else if !recipe.inputs.iter().map(meaning).eq(old.inputs.iter().map(meaning)) {
             Some("the inputs change".to_owned())
         } else {
-            match old.compile(u64::MAX).await {
+            match old.compile(&Budget::new(u64::MAX, None)).await {
                 Ok(replaced) => job.check_continues(&replaced).err(),
                 Err(why) => Some(format!("the old query no longer compiles ({why})")),
             }
@@ -93,7 +94,7 @@ impl Replaced {
         let kind = definition.kind;
         let keeps_state = kind.is_job() && restart_reason.is_none();
         let keeps_columns = old.columns.fields.iter().all(|field| declared.columns.fields.contains(field))
-            && (keeps_state || old.key_columns == declared.key_columns);
+            && (old.key_columns.is_empty() || old.key_columns == declared.key_columns);
         let replacement = Replacement { id: Some(id), definition, keeps_state, keeps_columns };
         let new: Object = broker.send("POST", &format!("{}/replace", path_of(&name)), &replacement)?;
         let tell = |text: &str| notices.add(format!("the {} {name:?} {text}", noun(kind)));
@@ -128,9 +129,9 @@ fn fence(broker: &Broker, name: &str) -> Result<(), Failure> {
 }
 
 /// The facts about an input on which the job's offsets and state rest.
-fn meaning(PlannedInput { name, topic, declared, is_view, .. }: &PlannedInput) -> impl PartialEq {
+fn meaning(PlannedInput { name, topic, declared, .. }: &PlannedInput) -> impl PartialEq {
     let Declared { columns, event_time, .. } = declared;
-    (name, topic, is_view, columns.envelope, &columns.primary_key, &event_time.column, &event_time.fields)
+    (name, topic, columns.envelope, &columns.primary_key, &event_time.column, &event_time.fields)
 }
 
 fn plan_line<T: DeserializeOwned>(object: &Object, number: usize) -> Result<T, Failure> {

@@ -19,7 +19,7 @@ pub struct Subscribe {
 
 impl Subscribe {
     /// Fixes the first offsets, so the subscription misses no record that comes after this call.
-    pub async fn plan(self, catalog: &Catalog, state_bytes_max: u64) -> Result<Subscription, Failure> {
+    pub async fn plan(self, catalog: &Catalog) -> Result<Subscription, Failure> {
         let Subscribe { mut query, mut limit, options } = self;
         options.allow_only(&["start", "state_ttl", "on_error"])?;
         if let Statement::Query(query) = &mut *query {
@@ -28,7 +28,8 @@ impl Subscribe {
         name_columns(&mut query);
         catalog.begin_query();
         let recipe = NewJob::recipe(&options, &views::resolve(catalog, &mut query).await?)?;
-        let job = recipe.compile_query(*query, state_bytes_max).await?;
+        let job = recipe.compile_query(*query, catalog.budget()).await?;
+        NewJob::explain(catalog, &options, &recipe, &job);
         let recipe = catalog.ask(move |_, client| NewJob::fix_start(&options, client, recipe)).await?;
         Ok(Subscription { recipe, job, limit })
     }

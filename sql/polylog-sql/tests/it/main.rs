@@ -5,4 +5,5 @@ mod continuous;
 mod decoding;
 mod rig;
 mod sandbox;
+mod spilling;
 mod tables;

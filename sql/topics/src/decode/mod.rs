@@ -19,6 +19,7 @@ use crate::broker::Broker;
 use crate::columns::{Columns, Envelope, SystemColumn, text_of};
 use crate::notices::Notices;
 use body::{Body, NO_KEY};
+use continuous::Version;
 use datafusion::arrow::array::{
     ArrayRef, Int32Builder, Int64Builder, MapBuilder, MapFieldNames, RecordBatch, RecordBatchOptions, StringBuilder,
     TimestampMicrosecondBuilder,
@@ -46,6 +47,17 @@ pub enum Change {
     Delete,
     /// The record names no key, so it changes no row. [`Decoder::last_error`] gives the reason.
     Unusable,
+}
+
+impl Change {
+    /// `None` if the record changes no row.
+    pub fn version(self, partition: i32, record: &Record<'_>) -> Option<Version> {
+        (self != Change::Unusable).then_some(Version {
+            partition,
+            timestamp_ms: record.timestamp_ms,
+            is_deletion: self == Change::Delete,
+        })
+    }
 }
 
 /// Collects the chosen columns of records.

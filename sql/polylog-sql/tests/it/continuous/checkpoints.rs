@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Checkpoints stay small and readable, or say that they are not.
 
-use super::driver::{Driver, OPTIONS, State, at, compile, query};
+use super::driver::{Driver, State, at, compile, entries, options, query};
 use super::records::{A, Dice, random_records};
 use continuous::Stop;
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ fn a_job_continues_from_the_checkpoints_of_the_first_release() {
     for (number, text) in GOLDEN.iter().enumerate() {
         let path =
             Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/it/continuous/testdata/state-{number}.bin"));
-        let mut driver = Driver::new(text, 13_000, OPTIONS, 1);
+        let mut driver = Driver::new(text, 13_000, options(), 1);
         for records in records[..80].chunks(40) {
             driver.push(A, records);
             driver.commit();
@@ -68,7 +68,7 @@ fn a_checkpoint_of_another_format_or_schema_stops_the_job_and_offers_a_replay() 
     let restore = |text: &str, change: &dyn Fn(&mut State)| {
         let mut state = driver.state.clone();
         change(&mut state);
-        compile(text, 0, &OPTIONS).unwrap().restore(state)
+        compile(text, 0, &options()).unwrap().restore(entries(state, &options().budget))
     };
     let head = || b"state/head/0".to_vec();
     assert_eq!(restore(SUMS, &|state| drop(state.insert(b"offsets".to_vec(), vec![1]))), Ok(()));
@@ -76,6 +76,7 @@ fn a_checkpoint_of_another_format_or_schema_stops_the_job_and_offers_a_replay() 
         (restore(&SUMS.replace("sum(v)", "avg(v)"), &|_| {}), "the query needs"),
         (restore(SUMS, &|state| drop(state.insert(head(), br#"{"format":99}"#.to_vec()))), "format 99"),
         (restore(SUMS, &|state| drop(state.remove(&head()))), "missing or damaged"),
+        (restore(SUMS, &|state| drop(state.pop_first())), "missing or damaged"),
         (restore(SUMS, &|state| state.first_entry().unwrap().get_mut().truncate(300)), "missing or damaged"),
     ] {
         let stop = result.unwrap_err();

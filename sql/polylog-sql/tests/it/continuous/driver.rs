@@ -1,16 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs a text as a job, with maps in place of topics, or as a batch query.
 
-use super::records::{Record, SECOND, TABLES, batch_of, inputs};
-use continuous::{Epoch, Job, Options, Refusal, Reject, STATE_VALUE_BYTES_MAX, Stop};
+use super::records::{Record, SECOND, TABLES, batch_of, inputs, rows_of};
+use continuous::{Epoch, Job, Options, Refusal, Reject, STATE_VALUE_BYTES_MAX, Stop, Version};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::prelude::{SessionConfig, SessionContext};
 use datafusion::sql::parser::Statement;
+use spill::{Budget, Disk, SpillMap};
 use std::collections::BTreeMap;
 
-pub const OPTIONS: Options = Options { is_view: false, state_ttl_ms: None, state_bytes_max: 1 << 30 };
+pub fn options() -> Options {
+    Options { is_view: false, state_ttl_ms: None, budget: Budget::new(1 << 30, None) }
+}
+
+pub fn spilling(memory_bytes_max: u64) -> Budget {
+    Budget::new(memory_bytes_max, Some(Disk { folder: env!("CARGO_TARGET_TMPDIR").into(), bytes_max: 1 << 30 }))
+}
+
+pub fn entries(state: State, budget: &Budget) -> SpillMap {
+    let mut entries = SpillMap::new(budget);
+    state.into_iter().for_each(|(key, value)| drop(entries.insert(&key, value.into()).unwrap()));
+    entries
+}
 
 pub type State = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -39,7 +52,7 @@ pub fn query(text: &str, tables: &BTreeMap<usize, Vec<Record>>) -> datafusion::e
     let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
     continuous::register(&context);
     for (table, records) in tables {
-        context.register_batch(TABLES[*table], batch_of(*table, records))?;
+        context.register_batch(TABLES[*table], batch_of(*table, &rows_of(*table, records)))?;
     }
     let mut statement = continuous::parse(text).unwrap().remove(0);
     continuous::lower(&mut statement).unwrap();
@@ -74,7 +87,7 @@ impl Driver {
 
     /// One partition for each table, and no delay.
     pub fn plain(text: &str) -> Driver {
-        Driver::new(text, 0, OPTIONS, 1)
+        Driver::new(text, 0, options(), 1)
     }
 
     /// Forgets everything since the last commit.
@@ -82,12 +95,24 @@ impl Driver {
         self.job = start(&self.recipe, self.partition_count, self.state.clone());
     }
 
+    /// Goes on with another query and the same state, as `CREATE OR REPLACE MATERIALIZED VIEW` does.
+    pub fn replace(&mut self, text: &str) -> Result<(), String> {
+        compile(text, self.recipe.1, &self.recipe.2).unwrap().check_continues(&self.job)?;
+        self.recipe.0 = text.to_owned();
+        self.restart();
+        self.latest.clear();
+        self.job.emit_all().unwrap();
+        Ok(())
+    }
+
     /// Takes records of one partition.
     pub fn try_push(&mut self, table: usize, records: &[Record]) -> Result<(), Stop> {
         let read = self.job.reads().iter().find(|read| read.input == table).unwrap();
         let batch = batch_of(table, records).project(&read.projection).unwrap();
         let offsets: Vec<i64> = records.iter().map(|record| record.offset).collect();
-        self.job.push(table, records[0].partition, batch, &offsets)
+        let version =
+            |it: &Record| Version { partition: it.partition, timestamp_ms: it.offset, is_deletion: it.value.is_none() };
+        self.job.push(table, records[0].partition, batch, &offsets, &Vec::from_iter(records.iter().map(version)))
     }
 
     pub fn push(&mut self, table: usize, records: &[Record]) {
@@ -95,14 +120,22 @@ impl Driver {
     }
 
     pub fn commit(&mut self) -> Epoch {
-        let epoch = self.job.end_epoch().unwrap_or_else(|stop| panic!("{stop}\n{}", self.recipe.0));
+        let mut epoch = self.job.end_epoch().unwrap_or_else(|stop| panic!("{stop}\n{}", self.recipe.0));
+        while let Some(part) = self.job.rest_of_epoch().unwrap() {
+            epoch.rows.extend(part.rows);
+            epoch.state.extend(part.state);
+        }
         for rows in &epoch.rows {
             assert_eq!(rows.batch.schema(), self.job.output_schema());
             let Some(key) = self.job.key_columns() else {
                 self.appended.extend(lines(&rows.batch));
                 continue;
             };
-            for (key, line) in lines(&rows.batch.project(key).unwrap()).into_iter().zip(lines(&rows.batch)) {
+            // No query of these tests ends in `_key`, so such a column is a surrogate key.
+            let width =
+                rows.batch.num_columns() - usize::from(rows.batch.schema().fields().last().unwrap().name() == "_key");
+            let values = lines(&rows.batch.project(&Vec::from_iter(0..width)).unwrap());
+            for (key, line) in lines(&rows.batch.project(key).unwrap()).into_iter().zip(values) {
                 if rows.is_deletion {
                     assert!(self.latest.remove(&key).is_some(), "a tombstone for the absent key {key}");
                 } else {
@@ -123,11 +156,11 @@ impl Driver {
         epoch
     }
 
-    /// Lets a day pass in silence, which closes all windows.
+    /// Lets a week pass in silence, which closes all windows.
     pub fn drain(&mut self) -> Epoch {
         for table in 0..TABLES.len() {
             (0..self.partition_count as i32).for_each(|partition| self.job.set_idle(table, partition, true));
-            self.job.advance_idle(table, 86_400_000);
+            self.job.advance_idle(table, 7 * 86_400_000);
         }
         self.commit()
     }
@@ -146,7 +179,7 @@ impl Driver {
 
 fn start((text, delay_ms, options): &(String, u64, Options), partition_count: usize, state: State) -> Job {
     let mut job = compile(text, *delay_ms, options).unwrap_or_else(|refusal| panic!("{refusal}\n{text}"));
-    job.restore(state).unwrap_or_else(|stop| panic!("{stop}\n{text}"));
+    job.restore(entries(state, &options.budget)).unwrap_or_else(|stop| panic!("{stop}\n{text}"));
     (0..TABLES.len()).for_each(|table| job.set_partitions(table, partition_count));
     job
 }

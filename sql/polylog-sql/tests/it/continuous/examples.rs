@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Results worked out by hand. Jobs and queries share their lowering, so the oracle cannot see a fault in it.
 
-use super::driver::{Driver, OPTIONS, at, compile, lines, query};
+use super::driver::{Driver, at, compile, lines, options, query};
 use super::records::{A, B, C, Record, batch_of};
 use continuous::{Job, Options};
 use datafusion::prelude::SessionContext;
@@ -49,7 +49,7 @@ fn functions_take_the_spellings_of_flink() {
 #[test]
 fn a_window_appears_once_when_the_watermark_reaches_its_end() {
     let text = "SELECT window_end, count(*) FROM TUMBLE(a, ts, INTERVAL '10' SECOND) GROUP BY 1";
-    let mut driver = Driver::new(text, 2000, OPTIONS, 1);
+    let mut driver = Driver::new(text, 2000, options(), 1);
     driver.push(A, &at(&[(1, 0, 0), (11, 0, 0)]));
     assert!(driver.commit().rows.is_empty());
     driver.push(A, &at(&[(12, 0, 0)]));
@@ -75,7 +75,7 @@ fn a_left_join_shows_a_row_without_a_match_when_the_watermark_passes_its_interva
 #[test]
 fn a_view_writes_one_upsert_for_each_changed_key_and_a_tombstone_when_having_turns_false() {
     let text = "SELECT max(v), k FROM a GROUP BY k HAVING max(v) < 10";
-    let mut driver = Driver::new(text, 0, Options { is_view: true, ..OPTIONS }, 1);
+    let mut driver = Driver::new(text, 0, Options { is_view: true, ..options() }, 1);
     assert_eq!(driver.job.key_columns(), Some(&[1][..]));
     let mut changes = |records: &[(i64, i64, i64)]| {
         driver.push(A, &at(records));
@@ -110,13 +110,16 @@ fn a_frame_whose_last_value_has_left_has_no_minimum() {
 fn a_view_of_windows_has_the_window_in_its_key() {
     for windows in ["TUMBLE(a, ts, INTERVAL '5' SECOND)", "SESSION(a, ts, INTERVAL '5' SECOND)"] {
         let text = format!("SELECT count(*), k, window_end FROM {windows} GROUP BY window_start, window_end, k");
-        assert_eq!(compile(&text, 0, &Options { is_view: true, ..OPTIONS }).unwrap().key_columns(), Some(&[2, 1][..]));
+        assert_eq!(
+            compile(&text, 0, &Options { is_view: true, ..options() }).unwrap().key_columns(),
+            Some(&[2, 1][..])
+        );
     }
 }
 
 #[test]
 fn state_expires_by_the_clock() {
-    let options = Options { state_ttl_ms: Some(1000), ..OPTIONS };
+    let options = Options { state_ttl_ms: Some(1000), ..options() };
     let mut counts = Driver::new("SELECT k, count(*) FROM a GROUP BY k", 0, options.clone(), 1);
     for (now_ms, records) in [(0, &[(1, 1, 0), (2, 2, 0)][..]), (900, &[(3, 1, 0)]), (1500, &[(4, 1, 0), (5, 2, 0)])] {
         counts.job.set_time(now_ms);
@@ -154,7 +157,7 @@ fn a_job_reads_only_the_columns_that_it_needs_and_can_move_between_threads() {
     }
     let text =
         "SELECT window_end, count(*) FROM HOP(a, ts, INTERVAL '1' SECOND, INTERVAL '5' SECOND) WHERE v > 1 GROUP BY 1";
-    let job: Job = sendable(compile(text, 0, &OPTIONS).unwrap());
+    let job: Job = sendable(compile(text, 0, &options()).unwrap());
     let columns = batch_of(A, &[]).project(&job.reads()[0].projection).unwrap().schema();
     assert_eq!(columns.fields().iter().map(|field| field.name()).collect::<Vec<_>>(), ["v", "ts"]);
 }
@@ -171,4 +174,33 @@ async fn an_overflow_fails_a_query_and_constants_still_fold() {
     let plan = context.sql("SELECT k + 1 FROM a WHERE _offset > 2 * 5 + 1 GROUP BY k + 1 LIMIT 1 + 1").await.unwrap();
     let plan = plan.into_optimized_plan().unwrap().to_string();
     assert!(plan.contains("a._offset > Int64(11)") && plan.contains("fetch=2"), "{plan}");
+}
+
+#[test]
+fn a_day_in_a_time_zone_has_23_or_25_hours_when_the_clock_changes_and_closes_at_its_midnight() {
+    // Midnight in Berlin before 29 March and 25 October 2026.
+    let [spring, autumn] = [1_774_738_800, 1_792_879_200];
+    let seconds = [spring, spring + 23 * 3600 - 1, spring + 23 * 3600, autumn, autumn + 25 * 3600 - 1];
+    let records = at(&seconds.map(|second| (second, 0, 0)));
+    let days = "TUMBLE(a, ts, INTERVAL '1' DAY, 'Europe/Berlin')";
+    let expected = [
+        "2026-03-28T23:00:00 2026-03-29T22:00:00 2",
+        "2026-03-29T22:00:00 2026-03-30T22:00:00 1",
+        "2026-10-24T22:00:00 2026-10-25T23:00:00 2",
+    ];
+    assert_both_give(
+        &format!("SELECT window_start, window_end, count(*) FROM {days} GROUP BY 1, 2"),
+        &records,
+        &expected,
+    );
+    for bound in ["window_start", "window_end"] {
+        let mut driver = Driver::plain(&format!("SELECT count(*) FROM {days} GROUP BY {bound}"));
+        driver.push(A, &records[..2]);
+        assert!(driver.commit().rows.is_empty());
+        driver.push(A, &records[2..3]);
+        driver.commit();
+        assert_eq!(driver.result(), ["2"]);
+    }
+    let hops = "SELECT window_end FROM HOP(a, ts, INTERVAL '1' DAY, INTERVAL '2' DAY, 'Asia/Kolkata') GROUP BY 1";
+    assert_both_give(hops, &records[..1], &["2026-03-29T18:30:00", "2026-03-30T18:30:00"]);
 }

@@ -3,17 +3,20 @@
 
 use continuous::Input;
 use datafusion::arrow::array::{
-    ArrayRef, Int32Array, Int64Array, ListArray, MapBuilder, RecordBatch, StringArray, StringBuilder,
+    ArrayRef, Int32Array, Int64Array, ListArray, MapBuilder, RecordBatch, StringArray, StringBuilder, StructArray,
     TimestampMicrosecondArray,
 };
 use datafusion::arrow::datatypes::Int64Type;
 use std::sync::Arc;
 
-/// `c` is compacted, and `view` holds upserts. The last three are Nexmark's.
-pub const TABLES: [&str; 7] = ["a", "b", "c", "view", "bid", "auction", "person"];
+/// `c` is a table by `_key`, and `d` by `k`. The last three are Nexmark's.
+pub const TABLES: [&str; 8] = ["a", "b", "c", "d", "nested", "bid", "auction", "person"];
 pub const A: usize = 0;
 pub const B: usize = 1;
 pub const C: usize = 2;
+pub const D: usize = 3;
+/// Its event time is `meta.ts`.
+const NESTED: usize = 4;
 
 pub const SECOND: i64 = 1_000_000;
 
@@ -25,7 +28,7 @@ pub struct Record {
     /// Microseconds.
     pub time: Option<i64>,
     pub key: Option<i64>,
-    /// In `c`, a record without a value is a tombstone.
+    /// In `c` and `d`, a record without a value is a tombstone.
     pub value: Option<i64>,
 }
 
@@ -60,6 +63,12 @@ pub fn random_records(dice: &mut Dice, table: usize, partition_count: usize) -> 
     (0..120).map(record).collect()
 }
 
+/// The plain model of a table: each key's last record, unless that is a tombstone.
+pub fn rows_of(table: usize, records: &[Record]) -> Vec<Record> {
+    let is_latest = |own: &Record| records.iter().all(|other| other.key != own.key || other.offset <= own.offset);
+    records.iter().filter(|it| ![C, D].contains(&table) || (it.value.is_some() && is_latest(it))).cloned().collect()
+}
+
 pub fn batch_of(table: usize, records: &[Record]) -> RecordBatch {
     let numbers =
         |of: fn(&Record) -> Option<i64>| -> ArrayRef { Arc::new(records.iter().map(of).collect::<Int64Array>()) };
@@ -85,6 +94,14 @@ pub fn batch_of(table: usize, records: &[Record]) -> RecordBatch {
             vec![("id", id), ("k", key), ("v", value), ("s", word), ("list", lists), ("ts", times)]
         }
     };
+    if table == NESTED {
+        let fields: Vec<_> = columns
+            .iter()
+            .filter(|(name, _)| ["id", "ts"].contains(name))
+            .map(|(name, it)| (*name, it.clone(), true))
+            .collect();
+        columns.push(("meta", Arc::new(StructArray::from(RecordBatch::try_from_iter_with_nullable(fields).unwrap()))));
+    }
     if table == C {
         let mut maps = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
         for record in records {
@@ -105,9 +122,22 @@ pub fn inputs(delay_ms: u64) -> Vec<Input> {
     let input = |(table, name): (usize, &&str)| {
         let schema = batch_of(table, &[]).schema();
         let time_column = if schema.index_of("ts").is_ok() { "ts" } else { "datetime" }.to_owned();
-        let is_compacted = table == C;
-        let is_updating = *name == "view";
-        Input { name: name.to_string(), schema, time_column, delay_ms, is_compacted, is_updating }
+        let key = match table {
+            C => schema.index_of("_key").ok(),
+            D => schema.index_of("k").ok(),
+            _ => None,
+        };
+        let (time_column, time_fields) =
+            if table == NESTED { ("meta".to_owned(), vec![time_column]) } else { (time_column, Vec::new()) };
+        Input {
+            name: name.to_string(),
+            schema,
+            time_column,
+            time_fields,
+            delay_ms,
+            key: key.map(|at| vec![at]),
+            unique_columns: None,
+        }
     };
     TABLES.iter().enumerate().map(input).collect()
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A job leaves out no row unseen, and stops with a reason at its bounds.
 
-use super::driver::{Driver, OPTIONS, at, query};
+use super::driver::{Driver, at, options, query};
 use super::records::{A, B, C, Record, SECOND};
 use continuous::{Options, Stop};
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ fn in_partition(partition: i32, seconds: &[i64]) -> Vec<Record> {
 
 #[test]
 fn only_the_records_of_its_own_partition_make_a_record_late() {
-    let mut driver = Driver::new(COUNTS, 0, OPTIONS, 2);
+    let mut driver = Driver::new(COUNTS, 0, options(), 2);
     driver.push(A, &in_partition(0, &[1, 15, 2]));
     assert_eq!((driver.job.partition_watermark(A, 0), driver.job.watermark()), (Some(15_000), None));
     driver.push(A, &in_partition(1, &[3, 10]));
@@ -25,7 +25,7 @@ fn only_the_records_of_its_own_partition_make_a_record_late() {
 
 #[test]
 fn a_record_that_idleness_made_late_is_rejected_also_after_a_restart() {
-    let mut driver = Driver::new(COUNTS, 0, OPTIONS, 2);
+    let mut driver = Driver::new(COUNTS, 0, options(), 2);
     driver.push(A, &in_partition(0, &[1, 15]));
     driver.job.set_idle(A, 1, true);
     driver.commit();
@@ -93,7 +93,7 @@ fn a_record_that_fails_an_expression_is_rejected_alone() {
 
 #[test]
 fn a_computed_row_that_fails_an_expression_is_rejected_with_its_values() {
-    let options = Options { state_ttl_ms: Some(1000), ..OPTIONS };
+    let options = Options { state_ttl_ms: Some(1000), ..options() };
     for (text, expected, row) in [
         ("SELECT k, 10 / sum(v) FROM a GROUP BY k", "2 2", r#"{"k":1,"sum(a.v)":0}"#),
         ("SELECT x.k, y.v FROM a x JOIN a y ON x.k = y.k AND x.v / y.v = 1", "2 5", r#"{"k":1,"v":0,"k_3":1,"v_4":0}"#),
@@ -117,7 +117,7 @@ fn a_job_stops_when_its_state_is_full() {
         "SELECT count(*) OVER (ORDER BY ts) FROM a",
         "SELECT a.id FROM a JOIN b ON a.ts = b.ts",
     ] {
-        let mut driver = Driver::new(text, 0, Options { state_bytes_max: 10_000, ..OPTIONS }, 1);
+        let mut driver = Driver::new(text, 0, Options { budget: spill::Budget::new(10_000, None), ..options() }, 1);
         assert_eq!(driver.try_push(A, &records), Err(Stop::StateFull { bytes_max: 10_000 }), "{text}");
     }
 }
@@ -125,8 +125,50 @@ fn a_job_stops_when_its_state_is_full() {
 #[test]
 fn a_join_that_explodes_stops_at_the_bound_of_its_output() {
     let text = "SELECT a.id, wide FROM a JOIN (SELECT k, repeat(s, 50000) AS wide FROM b) b ON a.k = b.k";
-    let mut driver = Driver::new(text, 0, Options { state_ttl_ms: Some(1), state_bytes_max: 20 << 20, ..OPTIONS }, 1);
+    let mut driver = Driver::new(
+        text,
+        0,
+        Options { state_ttl_ms: Some(1), budget: spill::Budget::new(20 << 20, None), ..options() },
+        1,
+    );
     driver.push(B, &at(&[(1, 1, 0); 100]));
     assert_eq!(driver.try_push(A, &at(&[(1, 1, 0); 1000])), Err(Stop::OutputFull { bytes_max: 64 << 20 }));
     assert!(driver.job.pending_bytes() < 70 << 20, "the whole result has 10 GB");
+}
+
+#[test]
+fn a_record_is_late_only_for_the_hopping_windows_that_have_closed() {
+    for size in [3, 300] {
+        let hops = format!("HOP(a, ts, INTERVAL '1' SECOND, INTERVAL '{size}' SECOND)");
+        let mut driver = Driver::plain(&format!("SELECT window_end, sum(v) FROM {hops} GROUP BY 1"));
+        driver.push(A, &at(&[(9, 0, 1), (11, 0, 10)]));
+        driver.push(A, &at(&[(10, 0, 100)]));
+        driver.drain();
+        assert_eq!(driver.result()[..3], ["00:10 1", "00:11 1", "00:12 111"]);
+        assert_eq!(driver.rejected_offsets(), [10]);
+    }
+}
+
+#[test]
+fn a_record_is_late_only_for_a_session_that_has_closed() {
+    let mut driver =
+        Driver::plain("SELECT k, window_start, count(*) FROM SESSION(a, ts, INTERVAL '10' SECOND) GROUP BY 1, 2");
+    driver.push(A, &at(&[(0, 1, 0), (5, 2, 0), (9, 1, 0), (18, 1, 0)]));
+    // Inside an open session; beside a closed one; a new session; a new session that would have closed.
+    driver.push(A, &at(&[(2, 1, 0), (14, 2, 0), (12, 3, 0), (1, 4, 0)]));
+    driver.drain();
+    assert_eq!(driver.result(), ["1 00:00 4", "2 00:05 1", "3 00:12 1"]);
+    assert_eq!(driver.rejected_offsets(), [14, 1]);
+}
+
+#[test]
+fn an_epoch_whose_output_exceeds_memory_comes_in_parts() {
+    let budget = super::spilling(1 << 20);
+    let mut driver =
+        Driver::new("SELECT id, repeat('x', 1000000) FROM a", 0, Options { budget: budget.clone(), ..options() }, 1);
+    (10..30).for_each(|second| driver.push(A, &at(&[(second, 0, 0)])));
+    assert!(budget.disk_bytes() > 8 << 20);
+    let rows =
+        driver.commit().rows.into_iter().flat_map(|rows| super::driver::lines(&rows.batch.project(&[0]).unwrap()));
+    assert!(rows.eq((10..30).map(|id| id.to_string())));
 }

@@ -108,7 +108,8 @@ impl Lake {
 
     fn try_query(&self, history: Arc<dyn History>, sql: &str) -> Result<Vec<String>, String> {
         let context = SessionContext::new();
-        let catalog = Arc::new(Catalog::new(self.broker.clone(), history, |_| None));
+        let catalog =
+            Arc::new(Catalog::new(self.broker.clone(), history, |_| None, spill::Budget::new(u64::MAX, None)));
         context.catalog("datafusion").unwrap().register_schema("public", catalog).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let batches = runtime.block_on(async { context.sql(sql).await?.collect().await });
