@@ -3,7 +3,7 @@
 //!
 //! `SQL_SEEDS=FROM..TO` selects other runs. The query reads the records that a plain model calls not late.
 
-use super::driver::{Driver, OPTIONS, query};
+use super::driver::{Driver, options, query, spilling};
 use super::records::{C, Dice, Record, SECOND, random_records};
 use continuous::Options;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ enum Late {
     Behind,
     /// The partition's watermark has reached the end of the record's first window. The numbers are seconds.
     Window { slide: i64, size: i64 },
+    /// Only a record that is `Behind` can be late, and the job tells which are. The sessions must equal those of the rest.
+    Session,
 }
 
 const TUMBLE_5: Late = Late::Window { slide: 5, size: 5 };
@@ -35,7 +37,7 @@ impl Late {
             let watermark = highest - DELAY_MS as i64 * 1000;
             match self {
                 Late::Never | Late::Delayed => false,
-                Late::Behind => time < watermark,
+                Late::Behind | Late::Session => time < watermark,
                 Late::Window { slide, size } => {
                     let mut ends = (-100..100).map(|number| (number * slide + size) * SECOND);
                     ends.find(|end| *end > time).unwrap() <= watermark
@@ -57,6 +59,8 @@ struct Run {
 #[derive(Clone, Copy, PartialEq)]
 enum Crash {
     Restores,
+    /// The job has almost no memory.
+    Spills,
     LosesState,
 }
 
@@ -64,7 +68,9 @@ fn run(text: &str, rule: Late, seed: u64, crash: Crash) -> Run {
     let dice = &mut Dice(text.bytes().fold(seed, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into())));
     let partition_count = 1 + dice.below(3);
     let delay_ms = if matches!(rule, Late::Delayed) { LONG_DELAY_MS } else { DELAY_MS };
-    let mut driver = Driver::new(text, delay_ms, Options { state_ttl_ms: Some(1), ..OPTIONS }, partition_count);
+    let budget = if crash == Crash::Spills { spilling(3000) } else { options().budget };
+    let mut driver =
+        Driver::new(text, delay_ms, Options { state_ttl_ms: Some(1), budget, ..options() }, partition_count);
     let read: Vec<usize> = driver.job.reads().iter().map(|read| read.input).collect();
     let mut tables: BTreeMap<_, _> = read.iter().map(|it| (*it, random_records(dice, *it, partition_count))).collect();
     let mut logs: Vec<(usize, Vec<Record>)> = Vec::new();
@@ -111,7 +117,11 @@ fn run(text: &str, rule: Late, seed: u64, crash: Crash) -> Run {
 
     let mut late = Vec::new();
     for (table, records) in tables.iter_mut().filter(|(table, _)| **table != C) {
-        let offsets = rule.offsets(records);
+        let mut offsets = rule.offsets(records);
+        if matches!(rule, Late::Session) {
+            offsets.retain(|offset| driver.rejected_offsets().contains(offset));
+        }
+
         records.retain(|record| !offsets.contains(&record.offset));
         late.extend(offsets.into_iter().map(|offset| (*table, offset)));
     }
@@ -119,11 +129,15 @@ fn run(text: &str, rule: Late, seed: u64, crash: Crash) -> Run {
     Run { driver, expected, late, was_prompt }
 }
 
-fn check(rule: Late, text: &str) {
-    let seeds = std::env::var("SQL_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
+pub fn seeds(usual: std::ops::Range<u64>) -> std::ops::Range<u64> {
+    let Ok(seeds) = std::env::var("SQL_SEEDS") else { return usual };
     let (from, to) = seeds.split_once("..").expect("SQL_SEEDS is FROM..TO");
-    for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
-        let Run { mut driver, expected, late, was_prompt } = run(text, rule, seed, Crash::Restores);
+    from.parse().unwrap()..to.parse().unwrap()
+}
+
+fn check(rule: Late, text: &str) {
+    for (seed, crash) in seeds(0..1).flat_map(|seed| [(seed, Crash::Restores), (seed, Crash::Spills)]) {
+        let Run { mut driver, expected, late, was_prompt } = run(text, rule, seed, crash);
         let again = format!("{text}\nrepeat: SQL_SEEDS={seed}..{} cargo test continuous::oracle (in sql/)", seed + 1);
         let result = driver.result();
         let only = |rows: &[String], others: &[String]| rows.iter().find(|row| !others.contains(row)).cloned();
@@ -137,7 +151,8 @@ fn check(rule: Late, text: &str) {
         assert_eq!(rejected, late, "{again}");
 
         // The watermark has freed all that it can, and the clock frees the rest.
-        let is_unbounded = matches!(rule, Late::Never) || text.contains("ROWS") || text.contains("UNBOUNDED");
+        let is_unbounded = matches!(rule, Late::Never)
+            || ["ROWS", "UNBOUNDED", "lag(", "AS seen"].iter().any(|word| text.contains(word));
         if is_unbounded {
             driver.job.set_time(2);
             driver.commit();
@@ -190,7 +205,7 @@ fn rarer_aggregates_equal_the_query() {
 #[test]
 fn hopping_windows_equal_the_query() {
     check(
-        Late::Window { slide: 2, size: 5 },
+        Late::Delayed,
         "SELECT window_start, window_end, s, count(*), max(v) \
          FROM HOP(a, ts, INTERVAL '2' SECOND, INTERVAL '5' SECOND) GROUP BY window_start, window_end, s",
     );
@@ -199,7 +214,7 @@ fn hopping_windows_equal_the_query() {
 #[test]
 fn sessions_equal_the_query() {
     let sessions = "SESSION(a, ts, INTERVAL '2' SECOND)";
-    check(Late::Behind, &format!("SELECT window_start, window_end, k, {AGGREGATES} FROM {sessions} GROUP BY 1, 2, 3"));
+    check(Late::Session, &format!("SELECT window_start, window_end, k, {AGGREGATES} FROM {sessions} GROUP BY 1, 2, 3"));
     check(
         Late::Delayed,
         &format!(
@@ -218,7 +233,7 @@ fn windows_over_the_results_of_windows_equal_the_query() {
         )
     };
     check(TUMBLE_5, &over("TUMBLE(a, ts, INTERVAL '5' SECOND)"));
-    check(Late::Behind, &over("SESSION(a, ts, INTERVAL '2' SECOND)"));
+    check(Late::Session, &over("SESSION(a, ts, INTERVAL '2' SECOND)"));
 }
 
 #[test]
@@ -238,6 +253,38 @@ fn rolling_aggregates_equal_the_query() {
         "SELECT id, sum(v) OVER (ORDER BY ts), \
          count(v) OVER (PARTITION BY k ORDER BY ts, id ROWS UNBOUNDED PRECEDING) FROM a",
     );
+}
+
+#[test]
+fn long_hops_equal_the_query() {
+    let hops = "HOP(a, ts, INTERVAL '1' SECOND, INTERVAL '120' SECOND)";
+    check(
+        Late::Delayed,
+        &format!("SELECT window_end, count(*), max(v) FROM {hops} WHERE v > 15 GROUP BY window_end, k > 2"),
+    );
+}
+
+#[test]
+fn deduplication_lag_and_ranks_equal_the_query() {
+    let order = "OVER (PARTITION BY k ORDER BY ts, id)";
+    check(Late::Behind, &format!("SELECT id FROM (SELECT *, row_number() {order} AS seen FROM a) x WHERE seen = 1"));
+    check(Late::Behind, &format!("SELECT id, lag(s) {order}, lag(v, 2, -1) {order} FROM a"));
+    let latest = "row_number() OVER (PARTITION BY k ORDER BY ts DESC, id)";
+    check(Late::Never, &format!("SELECT k, id FROM (SELECT *, {latest} AS n FROM a) x WHERE n = 1"));
+    let counts = "SELECT window_end, k, count(*) AS total FROM TUMBLE(a, ts, INTERVAL '5' SECOND) GROUP BY 1, 2";
+    for (function, ties) in [("row_number", ", k"), ("rank", ""), ("dense_rank", "")] {
+        let rank = format!("{function}() OVER (PARTITION BY window_end ORDER BY total DESC{ties})");
+        check(TUMBLE_5, &format!("SELECT * FROM (SELECT *, {rank} AS n FROM ({counts}) x) y WHERE n <= 2"));
+    }
+}
+
+#[test]
+fn an_event_time_inside_a_struct_serves_every_operator() {
+    check(TUMBLE_5, "SELECT window_end, count(*) FROM TUMBLE(nested, meta.ts, INTERVAL '5' SECOND) GROUP BY 1");
+    check(Late::Session, "SELECT window_end, k FROM SESSION(nested, meta.ts, INTERVAL '2' SECOND) GROUP BY 1, 2");
+    check(Late::Behind, "SELECT id, lag(v) OVER (ORDER BY meta.ts, id) FROM nested");
+    let within = "n.meta.ts BETWEEN a.ts AND a.ts + INTERVAL '2' SECOND";
+    check(Late::Behind, &format!("SELECT a.id, n.id FROM a FULL JOIN nested n ON a.k = n.k AND {within}"));
 }
 
 #[test]
@@ -270,7 +317,7 @@ fn interval_joins_equal_the_query() {
 
 #[test]
 fn window_joins_equal_the_query() {
-    for kind in ["INNER", "LEFT"] {
+    for kind in ["INNER", "LEFT", "RIGHT", "FULL"] {
         check(
             TUMBLE_5,
             &format!(
@@ -336,7 +383,7 @@ fn nexmark_queries_with_windows_equal_the_query() {
         FROM TABLE(HOP(TABLE bid, DESCRIPTOR(dateTime), INTERVAL '2' SECOND, INTERVAL '10' SECOND)) \
         GROUP BY auction, window_start, window_end";
     check(
-        Late::Window { slide: 2, size: 10 },
+        Late::Delayed,
         &format!(
             "SELECT AuctionBids.auction, AuctionBids.num FROM ({counts}) AS AuctionBids JOIN ( \
              SELECT max(CountBids.num) AS maxn, CountBids.starttime, CountBids.endtime FROM ({counts}) AS CountBids \
@@ -369,7 +416,7 @@ fn nexmark_queries_with_windows_equal_the_query() {
         ),
     );
     check(
-        Late::Behind,
+        Late::Session,
         "SELECT B.bidder, count(*) AS bid_count, SESSION_START(B.dateTime, INTERVAL '3' SECOND) AS starttime, \
          SESSION_END(B.dateTime, INTERVAL '3' SECOND) AS endtime \
          FROM bid B GROUP BY B.bidder, SESSION(B.dateTime, INTERVAL '3' SECOND)",
