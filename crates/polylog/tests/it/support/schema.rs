@@ -12,6 +12,7 @@ pub fn check(document: &Value, schema: &Value, value: &Value) {
 }
 
 fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<(), String> {
+    let item_count = value.as_array().map(|items| items.len() as u64);
     let wrong = |why: String| Err(format!("{place}: {why}"));
     for (word, rule) in schema.as_object().unwrap() {
         match word.as_str() {
@@ -40,6 +41,10 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
             "minimum" | "maximum" => {}
             "enum" if !rule.as_array().unwrap().contains(value) => return wrong(format!("is none of {rule}")),
             "enum" => {}
+            "minItems" | "maxItems" if !value.is_array() => {}
+            "minItems" if item_count < rule.as_u64() => return wrong(format!("has fewer items than {rule}")),
+            "maxItems" if item_count > rule.as_u64() => return wrong(format!("has more items than {rule}")),
+            "minItems" | "maxItems" => {}
             "items" => {
                 for (number, item) in value.as_array().into_iter().flatten().enumerate() {
                     fits(document, rule, item, &format!("{place}[{number}]"))?;
