@@ -160,7 +160,8 @@ fn ranges(
     let topic = client.topic(&relation.topic.name).map_err(failure_of)?;
     let fixed = lock(&shared.query).bounds.get(&topic.id).cloned();
     let bounds = fixed.map_or_else(|| client.bounds(&topic).map_err(failure_of), Ok)?;
-    lock(&shared.query).bounds.insert(topic.id, bounds.clone());
+    // DataFusion plans the scans of one query at the same time, and the first answer must hold for all of them.
+    let bounds = lock(&shared.query).bounds.entry(topic.id).or_insert(bounds).clone();
     let has_retention = relation.configs.get("cleanup.policy").map_or(!relation.is_view, |it| it.contains("delete"));
     if relation.declared.columns.key().is_some() && has_retention && bounds.values().any(|(start, _)| *start > 0) {
         let text = format!(
