@@ -95,7 +95,7 @@ fn a_record_that_fails_an_expression_is_rejected_alone() {
 fn a_computed_row_that_fails_an_expression_is_rejected_with_its_values() {
     let options = Options { state_ttl_ms: Some(1000), ..OPTIONS };
     for (text, expected, row) in [
-        ("SELECT k, 10 / sum(v) FROM a GROUP BY k", "2 2", r#"{"k":1,"sum(a.v)":0}"#),
+        ("SELECT k, 10 / sum(v)::bigint FROM a GROUP BY k", "2 2", r#"{"k":1,"sum(a.v)":0}"#),
         ("SELECT x.k, y.v FROM a x JOIN a y ON x.k = y.k AND x.v / y.v = 1", "2 5", r#"{"k":1,"v":0,"k_3":1,"v_4":0}"#),
     ] {
         let mut driver = Driver::new(text, 0, options.clone(), 1);
