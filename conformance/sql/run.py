@@ -11,6 +11,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import clients
+import dialect
 import flink
 import jobs
 import limits
@@ -24,6 +25,7 @@ from runner import read_arguments, run_or_list
 
 MODULES = [
     clients,
+    dialect,
     flink,
     jobs,
     limits,

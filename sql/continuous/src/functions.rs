@@ -5,7 +5,6 @@
 //!
 //! `date_bin` and intervals would do the same, but they convert every value to a calendar date or to nanoseconds.
 
-use crate::overflow::CheckedArithmetic;
 use datafusion::arrow::array::{ArrayRef, AsArray, ListArray, TimestampMicrosecondArray};
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::datatypes::{DataType, Field, TimeUnit, TimestampMicrosecondType};
@@ -21,16 +20,13 @@ use std::sync::Arc;
 /// `window_time` and the event time of a window's result lie this long before the window's end, as in Flink.
 pub(crate) const LAST_MILLISECOND_US: i64 = 1000;
 
-/// Adds the functions that [`crate::lower`] needs, and makes an integer overflow in `+`, `-` and `*` an error.
-///
-/// Constants still fold, so a filter such as `_offset > 10 * 1000` reaches a table as a plain comparison.
+/// Adds the functions that [`crate::lower`] needs, and PostgreSQL's dialect.
 pub fn register(context: &SessionContext) {
     for function in TimeFunction::ALL {
         let signature = Signature::user_defined(Volatility::Immutable);
         context.register_udf(ScalarUDF::new_from_impl(Registered { function, signature }));
     }
-    crate::texts::register(context);
-    context.add_analyzer_rule(Arc::new(CheckedArithmetic));
+    dialect::register(context);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

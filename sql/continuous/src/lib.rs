@@ -15,11 +15,9 @@ mod graph;
 mod internals;
 mod job;
 mod operators;
-mod overflow;
 mod plan;
 mod state;
 mod syntax;
-mod texts;
 mod watermark;
 
 pub use checkpoint::{STATE_KEY_PREFIX, STATE_VALUE_BYTES_MAX};

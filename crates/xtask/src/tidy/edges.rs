@@ -81,10 +81,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("torture", &["rig", "model", "checker"]),
     ("specs", &[]),
     // The workspace in `sql/` knows no kernel: the worker is a client of the broker.
-    ("continuous", &[]),
+    ("dialect", &[]),
+    ("continuous", &["dialect"]),
     ("topics", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api"]),
     ("tables", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api", "topics"]),
-    ("polylog-sql", &["model", "kafka-client", "schemas", "sql-api", "topics", "continuous", "tables"]),
+    ("polylog-sql", &["model", "kafka-client", "schemas", "sql-api", "topics", "dialect", "continuous", "tables"]),
     ("xtask", &[]),
 ];
 

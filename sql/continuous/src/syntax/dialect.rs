@@ -3,6 +3,7 @@
 //!
 //! Owns: the differences from PostgreSQL. Must not know: windows.
 
+use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{self, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -57,6 +58,10 @@ impl dialect::Dialect for Dialect {
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
         POSTGRES.get_next_precedence(parser)
+    }
+
+    fn parse_infix(&self, parser: &mut Parser, left: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
+        ::dialect::parse_infix(parser, left)
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {

@@ -13,9 +13,8 @@ use crate::Refusal;
 use crate::functions::LAST_MILLISECOND_US;
 use crate::functions::TimeFunction::{Hop, Session, Shift, Tumble};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinConstraint,
-    JoinOperator, ObjectName, Select, SelectItem, Statement, TableAlias, TableFactor, TableVersion, TableWithJoins,
-    Value, VisitMut, VisitorMut, visit_expressions, visit_expressions_mut,
+    Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, ObjectName, Select, SelectItem, Statement, TableAlias,
+    TableFactor, TableVersion, TableWithJoins, VisitMut, VisitorMut, visit_expressions, visit_expressions_mut,
 };
 use std::ops::ControlFlow;
 
@@ -53,11 +52,6 @@ impl VisitorMut for Lowering {
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Refusal> {
         self.table(factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)
-    }
-
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Refusal> {
-        flink_function(expr);
-        ControlFlow::Continue(())
     }
 }
 
@@ -271,22 +265,4 @@ fn joined_unnest(select: &mut Select) -> Result<(), Refusal> {
         ControlFlow::<()>::Continue(())
     });
     Ok(())
-}
-
-/// Rewrites `MOD(a, b)`, and Java's patterns in `DATE_FORMAT`, which DataFusion would print letter by letter.
-fn flink_function(expr: &mut Expr) {
-    if let Some(Ok([left, right])) = arguments_of(expr, "MOD").map(<[Expr; 2]>::try_from) {
-        let nested = |operand| Box::new(Expr::Nested(Box::new(operand)));
-        *expr = *nested(Expr::BinaryOp { left: nested(left), op: BinaryOperator::Modulo, right: nested(right) });
-    } else if arguments_of(expr, "DATE_FORMAT").is_some()
-        && let Expr::Function(function) = expr
-        && let FunctionArguments::List(list) = &mut function.args
-        && let [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(value)))] = list.args.as_mut_slice()
-        && let Value::SingleQuotedString(pattern) = &mut value.value
-        && !pattern.contains('%')
-    {
-        let fields =
-            [("yyyy", "%Y"), ("MM", "%m"), ("dd", "%d"), ("HH", "%H"), ("mm", "%M"), ("ss", "%S"), ("SSS", "%3f")];
-        *pattern = fields.iter().fold(pattern.clone(), |pattern, (java, ours)| pattern.replace(java, ours));
-    }
 }

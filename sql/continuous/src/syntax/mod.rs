@@ -14,7 +14,6 @@ mod window;
 pub use dialect::Dialect;
 pub use lower::lower;
 pub(crate) use lower::{LOOKUP_SUFFIX, lower_for_job};
-pub(crate) use parse::expression;
 pub use parse::parse;
 pub use window::duration_us;
 pub(crate) use window::fixed_length_us;

@@ -24,10 +24,7 @@ use std::ops::ControlFlow;
 pub fn parse(text: &str) -> Result<Vec<Statement>, Refusal> {
     let tokens = Tokenizer::new(&Dialect, text).tokenize_with_location().map_err(ParserError::from)?;
     let mut statements = Parser::new(&Dialect).with_tokens_with_locations(plain_tokens(tokens)).parse_statements()?;
-    let _ = visit_expressions_mut(&mut statements, |expr| {
-        crate::texts::rewrite(expr);
-        ControlFlow::<()>::Continue(())
-    });
+    dialect::rewrite(&mut statements).map_err(|(reason, alternative)| Refusal::unsupported(reason, alternative))?;
     statements.visit(&mut Spellings).break_value().map_or(Ok(statements), Err)
 }
 

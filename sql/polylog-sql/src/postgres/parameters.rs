@@ -276,7 +276,7 @@ fn binary_as_text(scalar: Scalar, bytes: &[u8]) -> Result<String, Failure> {
         Scalar::Double => f64::from_be_bytes(fields.array()?).to_string(),
         Scalar::Numeric => numeric::read(&mut fields)?,
         Scalar::Date => rows::date_text(i64::from(fields.i32()?) + EPOCH_DAYS)?,
-        Scalar::Time => rows::time_text(u64::from_be_bytes(fields.array()?)),
+        Scalar::Time => dialect::time_text(u64::from_be_bytes(fields.array()?)),
         Scalar::Timestamp | Scalar::TimestampTz => {
             let micros = i64::from_be_bytes(fields.array()?).checked_add(EPOCH_DAYS * DAY_MICROS);
             rows::timestamp_text(micros.ok_or_else(rows::out_of_range)?)?

@@ -12,16 +12,15 @@ use crate::session::json;
 use crate::session::types::{Scalar, Type};
 use crate::wire::{Fields, ROW_BYTES_MAX, put_message, put_text, violation};
 use bytes::BufMut;
-use chrono::{DateTime, Datelike};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{
-    DataType, Date32Type, Float32Type, Float64Type, Int16Type, Int32Type, Int64Type, IntervalMonthDayNano,
-    IntervalMonthDayNanoType, IntervalUnit, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    DataType, Date32Type, Float32Type, Float64Type, Int16Type, Int32Type, Int64Type, IntervalMonthDayNanoType,
+    IntervalUnit, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
 use datafusion::arrow::error::ArrowError;
+use dialect::time_text;
 use sql_api::query::Failure;
-use std::io::Write;
 use std::sync::Arc;
 
 pub const DAY_MICROS: i64 = 86_400_000_000;
@@ -86,8 +85,12 @@ pub fn put_description(out: &mut Vec<u8>, columns: Option<&[Column]>) {
 }
 
 pub fn send(batch: &RecordBatch, columns: &[Column], output: &mut Output) -> Result<(), Failure> {
-    let arrays = batch.columns().iter().zip(columns).map(|(array, column)| normalize(array, column.kind));
-    let arrays: Vec<ArrayRef> = arrays.collect::<Result<_, _>>().map_err(|error| failure_of_arrow(&error))?;
+    let prepare = |(array, column): (&ArrayRef, &Column)| {
+        let array = normalize(array, column.kind).map_err(|error| failure_of_arrow(&error))?;
+        // After the cast, only a date can lack a text.
+        if column.format == Format::Text { dialect::to_texts(&array).map_err(|_| out_of_range()) } else { Ok(array) }
+    };
+    let arrays: Vec<ArrayRef> = batch.columns().iter().zip(columns).map(prepare).collect::<Result<_, _>>()?;
     for row in 0..batch.num_rows() {
         let start = output.bytes.len();
         let mut outcome = Ok(());
@@ -113,15 +116,7 @@ pub fn timestamp_text(micros: i64) -> Result<String, Failure> {
 }
 
 pub fn date_text(days: i64) -> Result<String, Failure> {
-    let date = DateTime::from_timestamp(days * 86_400, 0).filter(|date| date.year() >= 1).ok_or_else(out_of_range)?;
-    Ok(format!("{:04}-{:02}-{:02}", date.year(), date.month(), date.day()))
-}
-
-pub fn time_text(micros: u64) -> String {
-    let seconds = micros / 1_000_000;
-    let fraction = format!(".{:06}", micros % 1_000_000);
-    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-    format!("{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+    dialect::date_text(days).map_err(|_| out_of_range())
 }
 
 pub fn out_of_range() -> Failure {
@@ -131,6 +126,8 @@ pub fn out_of_range() -> Failure {
 /// Casts to the one Arrow type from which this file writes `kind`.
 fn normalize(array: &ArrayRef, kind: Type) -> Result<ArrayRef, ArrowError> {
     let scalar = match kind.scalar {
+        Scalar::Numeric if array.data_type().is_decimal() => return Ok(dialect::to_texts(array)?),
+        Scalar::Interval if !kind.is_array => return Ok(dialect::to_intervals(array)?),
         Scalar::Boolean => DataType::Boolean,
         Scalar::SmallInt => DataType::Int16,
         Scalar::Integer => DataType::Int32,
@@ -166,38 +163,12 @@ fn put_field(out: &mut Vec<u8>, array: &ArrayRef, row: usize, kind: Type, format
         return Ok(());
     }
     match (kind.is_array, format) {
-        (false, Format::Text) => put_as_text(out, array, row, kind.scalar)?,
+        (_, Format::Text) => out.put_slice(array.as_string::<i32>().value(row).as_bytes()),
         (false, Format::Binary) => put_as_binary(out, array, row, kind.scalar)?,
-        (true, Format::Text) => put_text_array(out, &array.as_list::<i32>().value(row), kind.scalar)?,
         (true, Format::Binary) => put_binary_array(out, &array.as_list::<i32>().value(row), kind.scalar)?,
     }
     let length = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-    Ok(())
-}
-
-fn put_as_text(out: &mut Vec<u8>, array: &ArrayRef, row: usize, scalar: Scalar) -> Result<(), Failure> {
-    let mut put = |value: &dyn std::fmt::Display| write!(out, "{value}").expect("a vector takes every byte");
-    match scalar {
-        Scalar::Boolean => put(&if array.as_boolean().value(row) { 't' } else { 'f' }),
-        Scalar::SmallInt => put(&array.as_primitive::<Int16Type>().value(row)),
-        Scalar::Integer => put(&array.as_primitive::<Int32Type>().value(row)),
-        Scalar::BigInt => put(&array.as_primitive::<Int64Type>().value(row)),
-        Scalar::Real => put(&float_text(&array.as_primitive::<Float32Type>().value(row))),
-        Scalar::Double => put(&float_text(&array.as_primitive::<Float64Type>().value(row))),
-        Scalar::Numeric | Scalar::Text | Scalar::Json => put(&array.as_string::<i32>().value(row)),
-        Scalar::Date => put(&date_text(array.as_primitive::<Date32Type>().value(row).into())?),
-        Scalar::Time => put(&time_text(array.as_primitive::<Time64MicrosecondType>().value(row).unsigned_abs())),
-        Scalar::Timestamp => put(&timestamp_text(array.as_primitive::<TimestampMicrosecondType>().value(row))?),
-        Scalar::TimestampTz => {
-            put(&(timestamp_text(array.as_primitive::<TimestampMicrosecondType>().value(row))? + "+00"))
-        }
-        Scalar::Interval => put(&interval_text(array.as_primitive::<IntervalMonthDayNanoType>().value(row))),
-        Scalar::Bytes => {
-            out.extend(b"\\x");
-            out.extend(hex(array.as_binary::<i32>().value(row)));
-        }
-    }
     Ok(())
 }
 
@@ -235,36 +206,6 @@ fn put_as_binary(out: &mut Vec<u8>, array: &ArrayRef, row: usize, scalar: Scalar
     Ok(())
 }
 
-fn put_text_array(out: &mut Vec<u8>, items: &ArrayRef, scalar: Scalar) -> Result<(), Failure> {
-    out.push(b'{');
-    for position in 0..items.len() {
-        if position > 0 {
-            out.push(b',');
-        }
-        if items.is_null(position) {
-            out.extend(b"NULL");
-            continue;
-        }
-        let mut item = Vec::new();
-        put_as_text(&mut item, items, position, scalar)?;
-        let is_special = |byte: &u8| b"{},\"\\".contains(byte) || *byte <= b' ';
-        if !item.is_empty() && !item.eq_ignore_ascii_case(b"null") && !item.iter().any(is_special) {
-            out.extend(item);
-            continue;
-        }
-        out.push(b'"');
-        for byte in item {
-            if matches!(byte, b'"' | b'\\') {
-                out.push(b'\\');
-            }
-            out.push(byte);
-        }
-        out.push(b'"');
-    }
-    out.push(b'}');
-    Ok(())
-}
-
 fn put_binary_array(out: &mut Vec<u8>, items: &ArrayRef, scalar: Scalar) -> Result<(), Failure> {
     let dimensions = u32::from(!items.is_empty());
     out.put_u32(dimensions);
@@ -276,23 +217,4 @@ fn put_binary_array(out: &mut Vec<u8>, items: &ArrayRef, scalar: Scalar) -> Resu
         out.put_u32(1);
     }
     (0..items.len()).try_for_each(|item| put_field(out, items, item, Type { scalar, is_array: false }, Format::Binary))
-}
-
-/// The shortest text that reads back as the same number.
-fn float_text(value: &dyn std::fmt::Debug) -> String {
-    let text = format!("{value:?}");
-    text.strip_suffix(".0").unwrap_or(&text).replace("inf", "Infinity")
-}
-
-/// Such as `1 year 2 mons 3 days 04:05:06`.
-fn interval_text(interval: IntervalMonthDayNano) -> String {
-    let counts = [(interval.months / 12, "year"), (interval.months % 12, "mon"), (interval.days, "day")];
-    let counts = counts.into_iter().filter(|(count, _)| *count != 0);
-    let mut parts: Vec<String> =
-        counts.map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" })).collect();
-    let micros = interval.nanoseconds / 1000;
-    if micros != 0 || parts.is_empty() {
-        parts.push(format!("{}{}", if micros < 0 { "-" } else { "" }, time_text(micros.unsigned_abs())));
-    }
-    parts.join(" ")
 }

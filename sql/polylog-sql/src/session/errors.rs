@@ -40,10 +40,9 @@ const NO_SIGNATURE: &str = "No function matches the given name and argument type
 const WINDOW_FUNCTIONS: [&str; 3] = ["tumble_window_start(", "hop_window_starts(", "add_microseconds("];
 
 /// The words of a usual mistake's message, and the alternative.
-const ADVICE: [(&str, &str); 4] = [
+const ADVICE: [(&str, &str); 3] = [
     ("found: - at", "A name with a hyphen needs double quotes."),
     ("found - at", "A name with a hyphen needs double quotes."),
-    ("operator: PGExp", "Write power(a, b)."),
     ("unqualified field name window_", "A window adds that column, so rename the table's own column in WITH."),
 ];
 

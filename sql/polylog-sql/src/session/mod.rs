@@ -109,14 +109,14 @@ impl Session {
             .with_max_temp_directory_size(limits.spill_bytes_max)
             .build_arc()
             .map_err(failure)?;
-        let mut config =
+        let config =
             SessionConfig::new().with_default_catalog_and_schema(namespace, "public").with_target_partitions(threads);
-        config.options_mut().execution.time_zone = Some("UTC".to_owned());
         let context = SessionContext::new_with_config_rt(config, environment);
-        continuous::register(&context);
         let catalog = Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker))));
         let settings = Settings::new(&start.grant);
         system_tables::register(&context, &start.grant, catalog.clone()).map_err(failure)?;
+        // The catalog's library replaces the planner of types and some functions, so the dialect comes last.
+        continuous::register(&context);
         Ok(Session { settings, catalog, context, runtime, front, limits, is_busy: false })
     }
 
@@ -258,7 +258,7 @@ impl Plan {
             Plan::Empty => return None,
             Plan::Control(control) => control.schema()?,
             Plan::Command(command) => command.schema()?,
-            Plan::Query(query) => query.1.schema().inner().clone(),
+            Plan::Query(query) => dialect::result_schema(&query.0, &query.1),
         };
         let fields = schema.fields().iter();
         Some(fields.map(|field| (rewrite::shown_name(field.name()), types::Type::of(field.data_type()))).collect())

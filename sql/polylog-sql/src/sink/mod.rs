@@ -94,6 +94,7 @@ impl Driver {
         let runtime = runtime.map_err(|why| Failure::new(LOST, why.to_string()))?;
         // A restore holds the state twice: as it is stored, and as the operators keep it.
         let mut job = runtime.block_on(recipe.compile(limits.child_memory_bytes_max / 3))?;
+        plan::check_columns(&object.definition.plan, &job)?;
         let mut output = Output::begin(broker, &object, &recipe)?;
         // A process of a replaced job may get here late. Without this check, it would delete its successor's state.
         definition(broker, name, id)?;

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::Statement;
 use serde::{Deserialize, Serialize};
 use sql_api::query::Failure;
 use std::collections::BTreeMap;
-use topics::Declared;
+use topics::{Declared, arrow_type, sql_type};
 
 /// The second line of `Definition::plan`, after the output's columns. A new field needs a default for old plans.
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,6 +54,21 @@ fn failure_of(refusal: Refusal) -> Failure {
         Refusal::Unsupported { .. } => "0A000",
     };
     Failure::new(code, refusal.to_string())
+}
+
+/// Readers and the registered schema rely on the stored columns, but a newer dialect may give a query other types.
+pub fn check_columns(plan: &str, job: &Job) -> Result<(), Failure> {
+    let stored: Declared = serde_json::from_str(plan.lines().next().unwrap_or_default())
+        .map_err(|why| Failure::new("XX001", format!("This worker cannot read the job's columns: {why}")))?;
+    let compiled = super::output_columns(&job.output_schema())?;
+    let shown = |field: &schemas::Field| format!("{:?} {}", field.name, sql_type(&arrow_type(&field.kind)));
+    let mut pairs = stored.columns.fields.iter().map(shown).zip(compiled.fields.iter().map(shown));
+    let Some((old, new)) = pairs.find(|(old, new)| old != new) else { return Ok(()) };
+    let advice = "Create the job again; a cast and AS keep the old column.";
+    Err(Failure::new(
+        "42804",
+        format!("The job wrote the column {old}, which this version computes as {new}. {advice}"),
+    ))
 }
 
 impl Recipe {

@@ -2,6 +2,7 @@
 
 mod cases;
 mod continuous;
+mod dialect;
 mod rig;
 mod sandbox;
 mod tables;
