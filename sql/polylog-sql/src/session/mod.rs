@@ -157,15 +157,15 @@ impl Session {
             .map_err(failure)?;
         let mut config =
             SessionConfig::new().with_default_catalog_and_schema(namespace, "public").with_target_partitions(threads);
-        config.options_mut().execution.time_zone = Some("UTC".to_owned());
         let catalog =
             Arc::new(Catalog::new(broker.clone(), Arc::new(tables::Archives::new(broker)), encode_key, start.budget()));
         // The scan of an Iceberg table finds the statement's notices here.
         config.set_extension(catalog.clone());
         let context = SessionContext::new_with_config_rt(config, environment);
-        continuous::register(&context);
         let settings = Settings::new(&start.grant);
         system_tables::register(&context, &start.grant, catalog.clone()).map_err(failure)?;
+        // The catalog's library replaces the planner of types and some functions, so the dialect comes last.
+        continuous::register(&context);
         let id = RandomState::new().hash_one(std::process::id());
         Ok(Session { id, settings, catalog, context, cursors: HashMap::new(), runtime, front, limits, is_busy: false })
     }
@@ -383,7 +383,7 @@ impl Plan {
             Plan::Subscribe(subscription) => subscription.schema(),
             Plan::Control(control) => control.schema()?,
             Plan::Command(command) => command.schema()?,
-            Plan::Query(query) => query.1.schema().inner().clone(),
+            Plan::Query(query) => dialect::result_schema(&query.0, &query.1),
         };
         let fields = schema.fields().iter();
         Some(fields.map(|field| (rewrite::shown_name(field.name()), types::Type::of(field.data_type()))).collect())

@@ -88,6 +88,7 @@ impl Driver {
         let runtime = runtime.map_err(|why| Failure::new(LOST, why.to_string()))?;
         let recipe = recipe.upgraded()?;
         let mut job = runtime.block_on(recipe.compile(budget))?;
+        plan::check_columns(&object.definition.plan, &job)?;
         let mut output = Output::begin(broker, &object, &recipe)?;
         // A process of a replaced job may get here late. Without this check, it would delete its successor's state.
         definition(broker, name, id)?;
