@@ -340,15 +340,13 @@ pub(crate) struct Rolling<'a> {
     inputs: &'a [ArrayRef],
     accumulator: Box<dyn Accumulator>,
     frame: Range<usize>,
-    /// The rows of the frame whose first argument is not null.
-    value_count: usize,
 }
 
 impl<'a> Rolling<'a> {
     /// For a frame that loses rows.
     pub fn sliding(call: &'a Aggregate, inputs: &'a [ArrayRef]) -> Result<Rolling<'a>> {
         let accumulator = call.function.create_sliding_accumulator()?;
-        Ok(Rolling { call, inputs, accumulator, frame: 0..0, value_count: 0 })
+        Ok(Rolling { call, inputs, accumulator, frame: 0..0 })
     }
 
     /// For a frame that only grows. `state` holds the rows before `inputs`.
@@ -357,7 +355,7 @@ impl<'a> Rolling<'a> {
         if let Some(state) = state {
             accumulator.merge_batch(state)?;
         }
-        Ok(Rolling { call, inputs, accumulator, frame: 0..0, value_count: 0 })
+        Ok(Rolling { call, inputs, accumulator, frame: 0..0 })
     }
 
     /// Moves to `frame`, and returns the result.
@@ -367,15 +365,8 @@ impl<'a> Rolling<'a> {
         }
         self.enter(self.frame.end..frame.end)?;
         let leaving = self.call.arguments(self.inputs, self.frame.start..frame.start)?;
-        if let Some(first) = leaving.first().filter(|first| !first.is_empty()) {
+        if leaving.first().is_some_and(|first| !first.is_empty()) {
             self.accumulator.retract_batch(&leaving)?;
-            let left_count = first.len() - first.logical_null_count();
-            self.value_count -= left_count;
-            // DataFusion's `min` and `max` keep their last result when the last value leaves.
-            if left_count > 0 && self.value_count == 0 {
-                self.accumulator = self.call.function.create_sliding_accumulator()?;
-                self.enter(frame.clone())?;
-            }
         }
         self.frame = frame;
         self.accumulator.evaluate()
@@ -383,8 +374,9 @@ impl<'a> Rolling<'a> {
 
     fn enter(&mut self, rows: Range<usize>) -> Result<()> {
         let entering = self.call.arguments(self.inputs, rows)?;
-        let Some(first) = entering.first().filter(|first| !first.is_empty()) else { return Ok(()) };
-        self.value_count += first.len() - first.logical_null_count();
+        if entering.first().is_none_or(|first| first.is_empty()) {
+            return Ok(());
+        }
         self.accumulator.update_batch(&entering)
     }
 

@@ -266,7 +266,9 @@ where
 macro_rules! state_of_inner {
     () => {
         fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-            self.inner.merge_batch(states)
+            // DataFusion's `percentile_cont` merges only the first row of a batch.
+            let row_of = |row| states.iter().map(|column| column.slice(row, 1)).collect::<Vec<_>>();
+            (0..states[0].len()).try_for_each(|row| self.inner.merge_batch(&row_of(row)))
         }
 
         fn state(&mut self) -> Result<Vec<ScalarValue>> {

@@ -5,7 +5,7 @@
 //! interval, stay plain operators, because scans and the compiler of jobs look for those.
 
 use crate::casts::{self, unify};
-use crate::kernel::Operand;
+use crate::kernel::{Operand, by_column};
 use crate::operators::{self, comparable, sort_key};
 use crate::{aggregates, functions, relations};
 use datafusion::arrow::datatypes::DataType;
@@ -14,7 +14,9 @@ use datafusion::common::{Column, DFSchema, Result, ScalarValue};
 use datafusion::config::ConfigOptions;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, WindowFunctionDefinition, lit, try_cast};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, WindowFunctionDefinition, lit, try_cast,
+};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
@@ -103,6 +105,13 @@ impl Scope<'_> {
             }
             Expr::BinaryExpr(binary) if !binary.op.is_logic_operator() => {
                 operators::binary(&self.operand(&binary.left)?, binary.op, &self.operand(&binary.right)?)?
+            }
+            // DataFusion merges two lists for one value, and gives false or true for an empty result even if that value is null.
+            Expr::BinaryExpr(BinaryExpr { left, right, .. }) if matches!((&**left, &**right), (Expr::InList(one), Expr::InList(other)) if one.expr == other.expr) =>
+            {
+                **right =
+                    by_column("unmerged", &self.operand(right)?, DataType::Boolean, |column| Ok(column.clone())).expr;
+                None
             }
             Expr::Negative(inner) => operators::negative(&self.operand(inner)?),
             Expr::Cast(cast) => Some(casts::explicit(&self.number(&cast.expr)?, &cast.field)?),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Rewrites the syntax that DataFusion lacks or misreads, and refuses the clauses that it would ignore.
 //!
-//! Invariant: an operand stays a node of the syntax tree, and is never parsed again or copied.
+//! Invariant: an operand stays a node of the syntax tree, and is never parsed again. Only leaves are copied.
 
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, DataType, DateTimeField, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
@@ -12,6 +12,9 @@ use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence
 use datafusion::sql::sqlparser::keywords::Keyword::{DISTINCT, FROM, IS, NOT};
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use std::ops::ControlFlow::{self, Break, Continue};
+
+/// A longer list of rows after `IN` stays with DataFusion, because each row makes the condition one level deeper.
+const ROWS_MAX: usize = 100;
 
 /// The reason for a refusal, and the alternative.
 type Refusal = (&'static str, &'static str);
@@ -141,11 +144,23 @@ fn replacement(expr: &mut Expr) -> Option<Expr> {
                 BinaryOperator::HashLongArrow => "json_path_text",
                 BinaryOperator::PGExp => "power",
                 BinaryOperator::PGOverlap => "array_has_any",
+                BinaryOperator::Lt | BinaryOperator::LtEq => return order_rows(left, op, right, &BinaryOperator::Lt),
+                BinaryOperator::Gt | BinaryOperator::GtEq => return order_rows(left, op, right, &BinaryOperator::Gt),
                 BinaryOperator::Eq => return compare_rows(left, op, right, &BinaryOperator::And),
                 BinaryOperator::NotEq => return compare_rows(left, op, right, &BinaryOperator::Or),
                 _ => return None,
             };
             call(name, [take(left), take(right)])
+        }
+        Expr::InList { expr, list, negated }
+            if list.len() <= ROWS_MAX && list.iter().chain([&**expr]).all(|row| leaves(row).is_some()) =>
+        {
+            let is_equal = |row: &Expr| {
+                compare_rows(&mut expr.clone(), &BinaryOperator::Eq, &mut row.clone(), &BinaryOperator::And)
+            };
+            let tests = list.iter().map(is_equal).collect::<Option<Vec<_>>>()?;
+            let any = tests.into_iter().reduce(|any, test| binary(any, &BinaryOperator::Or, test))?;
+            if *negated { nested(Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(any) }) } else { any }
         }
         Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
             let escape = Expr::Value(escape_char.take()?);
@@ -210,6 +225,29 @@ fn compare_rows(left: &mut Expr, test: &BinaryOperator, right: &mut Expr, joint:
         }
         _ => None,
     }
+}
+
+/// The items of a row that has only columns and constants. Copies of other items could grow exponentially.
+fn leaves(row: &Expr) -> Option<&[Expr]> {
+    let Expr::Tuple(items) = row else { return None };
+    let is_leaf = |item: &Expr| {
+        matches!(item, Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Value(_) | Expr::TypedString(_))
+    };
+    items.iter().all(is_leaf).then_some(items)
+}
+
+/// The first pair that is unequal or has a null decides. `strict` is `test` without equality.
+fn order_rows(left: &Expr, test: &BinaryOperator, right: &Expr, strict: &BinaryOperator) -> Option<Expr> {
+    let (left, right) = leaves(left).zip(leaves(right)).filter(|(left, right)| left.len() == right.len())?;
+    let compare = |at: usize, test| binary(left[at].clone(), test, right[at].clone());
+    let last = left.len().checked_sub(1)?;
+    Some((0..last).rfold(compare(last, test), |rest, at| {
+        binary(
+            compare(at, strict),
+            &BinaryOperator::Or,
+            binary(compare(at, &BinaryOperator::Eq), &BinaryOperator::And, rest),
+        )
+    }))
 }
 
 /// DataFusion takes a column of `USING` from one side, even in the rows that lack this side.
