@@ -47,7 +47,7 @@ impl Body {
         }
     }
 
-    /// Adds one row, or none if the registry does not answer.
+    /// Adds one row, or none if the registry does not answer or the record is a `TRUNCATE`.
     #[inline]
     pub fn push(&mut self, record: &Record<'_>) -> Result<Change, Failure> {
         if record.value.is_none() {
@@ -65,7 +65,10 @@ impl Body {
 
     fn push_event(&mut self, record: &Record<'_>) -> Result<Change, Failure> {
         match self.push_image(record, Image::After)? {
-            Ok(Operation::Truncate) => return Ok(self.unusable(TRUNCATED.to_owned())),
+            Ok(Operation::Truncate) => {
+                self.rows.pop();
+                return Err(Failure::new("22000", TRUNCATED));
+            }
             Ok(Operation::Delete) => {
                 self.rows.pop();
                 self.rows.push_nulls(None);

@@ -129,13 +129,17 @@ impl Decoder {
     /// Adds one row, whatever the record holds. [`Decoder::last_error`] then tells whether the record was sound.
     ///
     /// # Errors
-    /// The registry does not answer. The decoder has added no row then.
+    /// The registry does not answer, or a database has truncated the table. The decoder has added no row then.
     pub fn push(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), Failure> {
         self.last_change = match &mut self.body {
             Some(body) => {
                 let inflated = model::content_encoding::inflate(record);
                 self.bytes += inflated.as_ref().map_or(0, |inflated| inflated.len());
-                body.push(&Record { value: inflated.as_deref().or(record.value), ..*record })?
+                let pushed = body.push(&Record { value: inflated.as_deref().or(record.value), ..*record });
+                pushed.map_err(|why| Failure {
+                    message: format!("at offset {offset} of partition {partition}, {why}"),
+                    ..why
+                })?
             }
             None if self.is_table && record.key.is_none() => Change::Unusable,
             None if record.value.is_none() => Change::Delete,

@@ -20,7 +20,7 @@ const CHANGES: [&str; 7] = [
     "Delete 2 1969-12-31 NULL NULL NULL",
     "Upsert 3 1969-12-31 -0.01 -100.0000000000 []",
     "Upsert 1 2026-01-15 19.99 1.2345000000 [1.5, -2.0]",
-    "Unusable NULL NULL NULL NULL NULL ! the database has truncated...",
+    "at offset 0 of partition 0, the database has truncated...",
 ];
 
 fn recorded(name: &str) -> Vec<Pair> {

@@ -55,12 +55,16 @@ fn decode(broker: &Broker, columns: &Columns, names: &str, records: &[Pair]) -> 
     let projection: Vec<_> = names.split_whitespace().map(|name| columns.schema().index_of(name).unwrap()).collect();
     let mut decoder = Decoder::new(broker, columns, &projection);
     let mut outcomes = Vec::new();
+    let mut failures = Vec::new();
     for (key, value) in records {
         let key = key.as_deref();
         let value = value.as_deref();
         let record =
             Record { offset_delta: 0, timestamp_ms: 0, key, value, headers: &[], header_count: 0, fields: &[] };
-        decoder.push(0, 0, &record).unwrap();
+        if let Err(failure) = decoder.push(0, 0, &record) {
+            failures.push(failure.message);
+            continue;
+        }
         outcomes.push((decoder.last_change(), decoder.last_error().map(|why| format!("! {why}"))));
     }
     let batch = decoder.finish();
@@ -70,7 +74,7 @@ fn decode(broker: &Broker, columns: &Columns, names: &str, records: &[Pair]) -> 
             batch.columns().iter().map(|it| ArrayFormatter::try_new(it, &options).unwrap().value(row).to_string());
         [format!("{change:?}")].into_iter().chain(cells).chain(error).collect::<Vec<_>>().join(" ")
     });
-    lines.chain(decoder.remarks()).collect()
+    lines.chain(failures).chain(decoder.remarks()).collect()
 }
 
 /// An expected line that ends with `...` gives only the start of its line.
