@@ -170,10 +170,11 @@ async fn run(
 ) -> Option<Outcome> {
     let crashed = |reason| Outcome::Ended(End::Crashed(reason));
     let explain = |death: &Death| death.explain("job", &worker.launch.limits);
-    let mut child = match Child::start(worker, worker.places.admit_job(), Role::Job { name, id, kind }, grant).await {
-        Ok((child, _)) => child,
-        Err(error) => return Some(crashed(format!("The SQL worker cannot start the job: {error}."))),
-    };
+    let mut child =
+        match Child::start(worker, worker.places.admit_job(&grant.user), Role::Job { name, id, kind }, grant).await {
+            Ok((child, _)) => child,
+            Err(error) => return Some(crashed(format!("The SQL worker cannot start the job: {error}."))),
+        };
     let mut asked = BTreeMap::<u64, oneshot::Sender<Locations>>::new();
     let outcome = loop {
         let event = tokio::select! {
@@ -203,6 +204,11 @@ async fn run(
             }
             Event::News(News::End(end)) => break Some(Outcome::Ended(end)),
             Event::Signal(Signal::OverBudget) => break Some(Outcome::OutOfMemory(explain(&Death::Budget))),
+            Event::Signal(Signal::OverDiskShare) => {
+                let reason =
+                    "The owner's spill files are over their share of the worker's disk. Free some space, then resume.";
+                break Some(Outcome::Ended(End::Failed(reason.to_owned())));
+            }
             Event::Exited => {
                 return Some(match child.end(EXIT_WAIT).await {
                     Some(death @ Death::Memory) => Outcome::OutOfMemory(explain(&death)),
@@ -211,8 +217,7 @@ async fn run(
                     None => crashed("The process of the job ended without a reason.".to_owned()),
                 });
             }
-            Event::News(News::Busy { .. } | News::Idle | News::Quit(_))
-            | Event::Signal(Signal::Cancel | Signal::OverDiskShare) => {}
+            Event::News(News::Busy { .. } | News::Idle | News::Quit(_)) | Event::Signal(Signal::Cancel) => {}
         }
     };
     child.end(Duration::ZERO).await;

@@ -10,6 +10,7 @@ use sql_api::query::Failure;
 use sql_api::worker::Limits;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -35,7 +36,8 @@ struct Table {
 
 struct Entry {
     /// A job has no user here.
-    session_user: Option<String>,
+    user: String,
+    is_session: bool,
     secret: [u8; 4],
     process_id: Option<u32>,
     memory_bytes: u64,
@@ -71,7 +73,7 @@ impl ChildPermits {
         let deadline = tokio::time::Instant::now() + ADMISSION_WAIT;
         loop {
             let freed = self.freed.notified();
-            let Err(failure) = self.check_session(user) else { return Ok(self.enter(Some(user.to_owned()))) };
+            let Err(failure) = self.check_session(user) else { return Ok(self.enter(user, true)) };
             if tokio::time::timeout_at(deadline, freed).await.is_err() {
                 return Err(failure);
             }
@@ -79,8 +81,8 @@ impl ChildPermits {
     }
 
     /// The heartbeat bounds the number of jobs.
-    pub fn admit_job(self: &Arc<Self>) -> ChildPermit {
-        self.enter(None)
+    pub fn admit_job(self: &Arc<Self>, owner: &str) -> ChildPermit {
+        self.enter(owner, false)
     }
 
     /// A new child soon needs a part of its own limit, so the worker starts none in the last eighth of its budget.
@@ -90,7 +92,7 @@ impl ChildPermits {
 
     pub fn cancel(&self, number: u32, secret: [u8; 4]) {
         if let Some(entry) = self.table().entries.get(&number)
-            && entry.session_user.is_some()
+            && entry.is_session
             && entry.secret == secret
         {
             entry.signal(Signal::Cancel);
@@ -106,8 +108,7 @@ impl ChildPermits {
                 entry.memory_bytes = entry.process_id.and_then(private_memory_bytes).unwrap_or(0);
             }
             if table.memory_bytes() > self.limits.memory_bytes_max
-                && let Some(largest) =
-                    table.entries.values().max_by_key(|entry| (entry.session_user.is_some(), entry.memory_bytes))
+                && let Some(largest) = table.entries.values().max_by_key(|entry| (entry.is_session, entry.memory_bytes))
             {
                 largest.signal(Signal::OverBudget);
             }
@@ -121,7 +122,7 @@ impl ChildPermits {
             tokio::time::sleep(MEASURE_EVERY).await;
             let permits = self.clone();
             let scratch = scratch.to_owned();
-            let measured = tokio::task::spawn_blocking(move || permits.session_over_disk_share(&scratch)).await;
+            let measured = tokio::task::spawn_blocking(move || permits.child_over_disk_share(&scratch)).await;
             if let Ok(Some(number)) = measured
                 && let Some(entry) = self.table().entries.get(&number)
             {
@@ -130,20 +131,20 @@ impl ChildPermits {
         }
     }
 
-    fn session_over_disk_share(&self, scratch: &Path) -> Option<u32> {
+    fn child_over_disk_share(&self, scratch: &Path) -> Option<u32> {
         let users: Vec<(u32, String)> =
-            self.table().entries.iter().filter_map(|(number, it)| Some((*number, it.session_user.clone()?))).collect();
+            self.table().entries.iter().map(|(number, it)| (*number, it.user.clone())).collect();
         let measure =
             |(number, user): (u32, String)| (folder_bytes(&scratch.join(number.to_string()), 2), number, user);
-        let sessions: Vec<_> = users.into_iter().map(measure).collect();
-        let (largest, own) = largest_owner(sessions.iter().map(|(bytes, _, user)| (user, *bytes)))?;
-        let total: u64 = sessions.iter().map(|(bytes, ..)| bytes).sum();
+        let children: Vec<_> = users.into_iter().map(measure).collect();
+        let (largest, own) = largest_owner(children.iter().map(|(bytes, _, user)| (user, *bytes)))?;
+        let total: u64 = children.iter().map(|(bytes, ..)| bytes).sum();
         // Nobody can spill into a folder that is gone.
         let limit = SharedLimit::new(total + tables::usable_bytes(scratch).ok()?);
         if limit.fits(Share::USER, Usage { total, own }, 0) {
             return None;
         }
-        sessions.iter().filter(|(_, _, user)| user == largest).max().map(|(_, number, _)| *number)
+        children.iter().filter(|(_, _, user)| user == largest).max().map(|(_, number, _)| *number)
     }
 
     fn check_session(&self, user: &str) -> Result<(), Failure> {
@@ -153,7 +154,10 @@ impl ChildPermits {
             return Err(Failure::new("53200", message));
         }
         let table = self.table();
-        let usage = Usage::count(table.entries.values().filter_map(|entry| entry.session_user.as_deref()), user);
+        let usage = Usage::count(
+            table.entries.values().filter(|entry| entry.is_session).map(|entry| entry.user.as_str()),
+            user,
+        );
         let all = u64::from(self.limits.sessions_max);
         let message = match usage {
             _ if SharedLimit::new(all).admits(usage) => return Ok(()),
@@ -167,7 +171,7 @@ impl ChildPermits {
         Err(Failure::new("53300", message))
     }
 
-    fn enter(self: &Arc<Self>, session_user: Option<String>) -> ChildPermit {
+    fn enter(self: &Arc<Self>, user: &str, is_session: bool) -> ChildPermit {
         let (sender, signals) = mpsc::channel(2);
         let secret = super::random();
         let mut table = self.table();
@@ -175,7 +179,8 @@ impl ChildPermits {
         let mut numbers = (table.last_number + 1..i32::MAX as u32).chain(1..);
         let number = numbers.find(|number| !table.entries.contains_key(number)).expect("few numbers are in use");
         table.last_number = number;
-        let entry = Entry { session_user, secret, process_id: None, memory_bytes: 0, signals: sender };
+        let entry =
+            Entry { user: user.to_owned(), is_session, secret, process_id: None, memory_bytes: 0, signals: sender };
         table.entries.insert(number, entry);
         ChildPermit { number, secret, signals, places: self.clone() }
     }
@@ -216,7 +221,7 @@ impl Drop for ChildPermit {
 /// The size of the files in `folder`, and in `depth` levels of folders below. A file that vanishes meanwhile is empty.
 fn folder_bytes(folder: &Path, depth: u8) -> u64 {
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(about) if about.is_file() => about.len(),
+        Ok(about) if about.is_file() => about.len().min(about.blocks() * 512),
         Ok(about) if about.is_dir() && depth > 0 => folder_bytes(&entry.path(), depth - 1),
         _ => 0,
     };
