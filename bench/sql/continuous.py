@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rows of jobs: Nexmark beside Flink, the latency of a result, and a restart with large state."""
+"""The rows of jobs: Nexmark beside Flink, the latency of a result, a restart with large state, and tables."""
 
 import contextlib
 import functools
@@ -22,6 +22,9 @@ EVENTS_PER_S = 10_000
 POLL_S = 0.05
 EPOCH_MS = 1000
 PINGS_PER_S = 500
+CHANGES_PER_S = 50_000
+# These queries keep every event. Polylog spills, and Flink gets a larger heap.
+LARGE_STATE = {"q3", "q4", "q9", "q13", "q18", "q19", "q20", "q23"}
 
 
 @functools.cache
@@ -60,6 +63,7 @@ def has_records(trial, topic):
 
 def in_polylog(trial, name, topics):
     """Events for each CPU second of the job's whole life, and the peak memory."""
+    is_view = nexmark.QUERIES[name].is_updating
     trial.execute(nexmark.polylog_job(name))
     try:
         process_id = trial.only_child("job")
@@ -70,13 +74,14 @@ def in_polylog(trial, name, topics):
 
         *_, (count, seconds) = commits(trial, f"{name}.job", topics, meter)
         memory_mb = peak_mb(process_id)
-        expect(has_records(trial, name), f"{name} has results")
+        until(lambda: has_records(trial, name), 30, f"{name} has results")
         expect(not has_records(trial, f"{name}.errors"), f"{name} rejects no record")
         return count / seconds, memory_mb
     finally:
-        trial.execute(f"DROP SINK {name}")
+        trial.execute(f"DROP {'MATERIALIZED VIEW' if is_view else 'SINK'} {name}")
         trial.await_no_child("job")
-        trial.node.operate("DELETE", f"topics/{name}")
+        if not is_view:
+            trial.node.operate("DELETE", f"topics/{name}")
 
 
 def without_compilers_s(process_id):
@@ -91,7 +96,7 @@ def without_compilers_s(process_id):
 
 def in_flink(trial, name, topics):
     """Events for each CPU second after the warm-up, the peak memory, and the number of those events."""
-    command = nexmark.flink_command(trial.flink, trial.broker, [name], ends=False)
+    command = nexmark.flink_command(trial.flink, trial.broker, [name], ends=False, heap="6g" if name in LARGE_STATE else "1g")
     # A compiler's thread that ends would take its time out of the sum.
     command.insert(1, "-XX:-UseDynamicNumberOfCompilerThreads")
     with open(os.path.join(Broker.scratch, f"flink-{name}.log"), "wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as flink:
@@ -192,3 +197,71 @@ def restart(trial):
         took_s = time.monotonic() - killed_s
     trial.execute("DROP MATERIALIZED VIEW latest")
     trial.figure(f"restart with {state_bytes / 1e6:.0f} MB of state in {count:,} keys", "kill -9 to committed output", took_s, "s", max=5)
+
+
+def load_accounts(trial, topic, key_count, note):
+    trial.create(topic)
+    trial.execute(f"CREATE SOURCE {topic} (id BIGINT PRIMARY KEY, cents BIGINT, note TEXT)")
+    with file_of(b'{"id":%d,"cents":-1,"note":"%s"}' % (key * 7_654_321 % key_count, note) for key in range(key_count)) as path:
+        trial.produce(topic, path)
+
+
+def await_records(trial, name, count):
+    return until(lambda: (found := trial.status(f"sql/objects/{name}")).get("records_in") == count and found, WAIT_S, "the job reads on")
+
+
+def table(trial):
+    """A view with one row for each key of its table. Change n sets `cents` to n, so a row tells when its change was due."""
+    key_count, count = trial.amount(1_000_000, 1_000_000), CHANGES_PER_S * (30 if trial.is_quick else 120)
+    load_accounts(trial, "accounts", key_count, b"")
+    trial.execute("CREATE MATERIALIZED VIEW balances WITH (partitions = 1) AS SELECT id, sum(cents) AS cents FROM accounts GROUP BY id")
+    await_records(trial, "balances", key_count)
+    producer = confluent_kafka.Producer({"bootstrap.servers": trial.broker.address})
+    waits_ms, process_id = [], trial.only_child("job")
+    with reader(trial, "balances") as consumer:
+        producer.produce("accounts", '{"id":0,"cents":-2}')
+        expect(consumer.poll(WAIT_S), "the consumer follows the view")
+        began_s, busy_s, sent, seen = time.monotonic(), cpu_s(process_id), 0, 0
+        while seen < count:
+            expect(time.monotonic() - began_s < WAIT_S, "every change arrives")
+            due = min(count, int((time.monotonic() - began_s) * CHANGES_PER_S))
+            for number in range(sent, due):
+                producer.produce("accounts", b'{"id":%d,"cents":%d}' % (number * 7_654_321 % key_count, number))
+            sent = due
+            producer.poll(0)
+            messages = consumer.consume(5000, 0.002)
+            elapsed_s, seen = time.monotonic() - began_s, seen + len(messages)
+            waits_ms += [(elapsed_s - json.loads(message.value())["cents"] / CHANGES_PER_S) * 1000 for message in messages[::50]]
+    group = f"a view of {key_count:,} keys at {CHANGES_PER_S:,} changes a second"
+    trial.figure(group, "change to committed row, median", percentile(waits_ms, 0.5), "ms")
+    trial.figure(group, "change to committed row, p99", percentile(waits_ms, 0.99), "ms", max=200)
+    trial.figure(group, "the job's share of a core", 100 * (cpu_s(process_id) - busy_s) / elapsed_s, "%")
+    trial.figure(group, "peak memory", peak_mb(process_id), "MB")
+    answers_ms = []
+    with trial.connect() as connection:
+        for key in random.Random(0).sample(range(key_count), 21):
+            began_s = time.monotonic()
+            expect(connection.execute("SELECT cents FROM balances WHERE id = %s", [key]).fetchall(), "the key has a row")
+            answers_ms.append((time.monotonic() - began_s) * 1000)
+    trial.figure(group, "a query for one key afterwards, median", percentile(answers_ms, 0.5), "ms")
+    trial.execute("DROP MATERIALIZED VIEW balances")
+    trial.await_no_child("job")
+
+
+def spill(trial):
+    key_count = trial.amount(3_000_000, 10_000_000)
+    load_accounts(trial, "wide", key_count, b"n" * 300)
+    trial.execute("CREATE MATERIALIZED VIEW letters AS SELECT sum(length(note)) AS total FROM wide")
+    process_id = trial.only_child("job")
+    state_bytes = await_records(trial, "letters", key_count)["state_bytes"]
+    group = f"{state_bytes / 1e6:,.0f} MB of state in a job of 1 GiB"
+    trial.figure(group, "changes for each CPU second", key_count / cpu_s(process_id))
+    trial.figure(group, "peak memory", peak_mb(process_id), "MB")
+    os.kill(process_id, signal.SIGKILL)
+    killed_s = time.monotonic()
+    trial.execute("INSERT INTO wide VALUES (7, 0, '')")
+    await_records(trial, "letters", key_count + 1)
+    trial.figure(group, "kill -9 to committed output", time.monotonic() - killed_s, "s")
+    with trial.connect() as connection:
+        expect(connection.execute("SELECT total FROM letters").fetchall() == [(300 * (key_count - 1),)], "the job takes a spilled row back")
+    trial.execute("DROP MATERIALIZED VIEW letters")

@@ -20,6 +20,7 @@ ROOT = os.path.normpath(os.path.join(os.path.abspath(__file__), "../../.."))
 sys.path[1:1] = [os.path.join(ROOT, "conformance"), os.path.join(ROOT, "conformance", "sql")]
 
 import continuous
+import nexmark
 import scans
 import validation
 from broker import Broker, Served
@@ -27,8 +28,9 @@ from trial import Trial
 
 # Each group of rows gets a new broker. `parquet` follows the rows that must read the same topic from the log.
 GROUPS = [
-    {name: functools.partial(continuous.nexmark_query, name) for name in ("q1", "q2", "q5", "q7", "q8")},
+    {name: functools.partial(continuous.nexmark_query, name) for name in nexmark.QUERIES},
     {"latency": continuous.latency, "restart": continuous.restart},
+    {"table": continuous.table, "spill": continuous.spill},
     {"json": scans.json_aggregate, "publish": scans.publish_beside_query, "export": scans.export, "parquet": scans.parquet_aggregate},
     {"offsets": scans.offsets},
     {"validation": validation.validation},

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nexmark, the auction benchmark of stream processors: its events, and its queries as jobs of Polylog and of Flink.
 
-Owns: the three topics, and one text of each query, which both engines run.
+Owns: the three topics, and the text of each query. Flink cannot run q6, so that query is missing.
 Must not know: what a caller compares or measures.
 Source: Tucker et al., "NEXMark: a benchmark for queries over data streams". The queries have the numbers of Flink's suite.
 
@@ -43,22 +43,44 @@ class Query:
     # The options of Polylog's job.
     options: str = ""
     is_updating: bool = False
+    # The text for Flink or for DuckDB, where that engine needs another.
+    flink: str = ""
+    duckdb: str = ""
 
 
 HOPS = """SELECT auction, count(*) AS num, window_start, window_end
   FROM TABLE(HOP(TABLE bid, DESCRIPTOR(date_time), INTERVAL '2' SECOND, INTERVAL '10' SECOND))
   GROUP BY auction, window_start, window_end"""
 KEPT = "WITH (state_ttl = '1 day')"
+VALID_BIDS = "auction a, bid b WHERE a.id = b.auction AND b.date_time BETWEEN a.date_time AND a.expires"
+DAY = "DATE_FORMAT(date_time, 'yyyy-MM-dd')"
+PRICES = {"all": "", "low": "price < 10000", "middle": "price >= 10000 AND price < 1000000", "high": "price >= 1000000"}
+REPORT = ", ".join(
+    f"count({counted}) {condition and f'FILTER (WHERE {condition})'} AS {level}_{noun}"
+    for noun, counted in [("bids", "*"), ("bidders", "DISTINCT bidder"), ("auctions", "DISTINCT auction")]
+    for level, condition in PRICES.items()
+)
+BY_ARRIVAL = """SELECT bidder, count(*) AS bids, window_start AS starts
+  FROM TABLE(TUMBLE(TABLE arrived, DESCRIPTOR({}), INTERVAL '10' SECOND)) GROUP BY bidder, window_start, window_end"""
+LABELLED = "SELECT b.auction, b.bidder, b.price, b.date_time, s.label FROM bid b JOIN side {} s ON MOD(b.auction, 10000) = s.id"
+LABEL_COUNT = 10_000
+ITEM_ID = "REGEXP_EXTRACT(url, '([?&])id=([^&]*)', 2)"
+# The rankings end in `extra`, because engines break ties differently.
 QUERIES = {
     "q0": Query(("bid",), "SELECT auction, bidder, price, date_time, extra FROM bid"),
-    # A bare 0.908 is a decimal in Flink, and a double in Polylog.
-    "q1": Query(("bid",), "SELECT auction, bidder, CAST(0.908 AS DECIMAL(4, 3)) * price AS price, date_time, extra FROM bid"),
+    "q1": Query(("bid",), "SELECT auction, bidder, 0.908 * price AS price, date_time, extra FROM bid"),
     "q2": Query(("bid",), "SELECT auction, price FROM bid WHERE MOD(auction, 123) = 0"),
     "q3": Query(
         ("auction", "person"),
         """SELECT p.name, p.city, p.state, a.id FROM auction a JOIN person p ON a.seller = p.id
         WHERE a.category = 10 AND p.state IN ('OR', 'ID', 'CA')""",
         KEPT,
+    ),
+    "q4": Query(
+        ("auction", "bid"),
+        f"""SELECT category, avg(CAST(winning AS DOUBLE)) AS mean
+        FROM (SELECT a.category, max(b.price) AS winning FROM {VALID_BIDS} GROUP BY a.id, a.category) won GROUP BY category""",
+        is_updating=True,
     ),
     "q5": Query(
         ("bid",),
@@ -86,11 +108,43 @@ QUERIES = {
           GROUP BY seller, window_start, window_end) a
         ON p.id = a.seller AND p.window_start = a.window_start AND p.window_end = a.window_end""",
     ),
+    "q9": Query(
+        ("auction", "bid"),
+        f"""SELECT id, item, description, initial_bid, reserve, date_time, expires, seller, category, extra, bidder, price, bid_time, bid_extra
+        FROM (SELECT a.*, b.bidder, b.price, b.date_time AS bid_time, b.extra AS bid_extra,
+          row_number() OVER (PARTITION BY a.id ORDER BY b.price DESC, b.date_time, b.extra) AS place FROM {VALID_BIDS}) ranked
+        WHERE place <= 1""",
+        is_updating=True,
+    ),
+    # Flink's suite writes these rows to files, and here both engines write a topic.
+    "q10": Query(("bid",), f"SELECT auction, bidder, price, date_time, extra, {DAY} AS bid_day, DATE_FORMAT(date_time, 'HH:mm') AS clock FROM bid"),
     "q11": Query(
         ("bid",),
         """SELECT bidder, count(*) AS bids, SESSION_START(date_time, INTERVAL '10' SECOND) AS starts,
           SESSION_END(date_time, INTERVAL '10' SECOND) AS ends
         FROM bid GROUP BY bidder, SESSION(date_time, INTERVAL '10' SECOND)""",
+        duckdb="""SELECT bidder, count(*) AS bids, min(date_time) AS starts, max(date_time) + INTERVAL 10 SECOND AS ends
+        FROM (SELECT *, count(*) FILTER (pause > INTERVAL 10 SECOND) OVER (PARTITION BY bidder ORDER BY date_time) AS visit
+          FROM (SELECT *, date_time - lag(date_time) OVER (PARTITION BY bidder ORDER BY date_time) AS pause FROM bid))
+        GROUP BY bidder, visit""",
+    ),
+    # A job has no processing time, which a replay would change. The source `arrived` follows the records' own times.
+    "q12": Query(("bid",), BY_ARRIVAL.format("_timestamp"), flink=BY_ARRIVAL.format("arrival")),
+    # Flink's connector for Kafka has no lookups, so Flink joins the current rows of the table.
+    "q13": Query(("bid",), LABELLED.format("FOR SYSTEM_TIME AS OF PROCTIME()"), flink=LABELLED.format(""), duckdb=LABELLED.format("")),
+    # Flink's suite counts the letters with a function in Java.
+    "q14": Query(
+        ("bid",),
+        """SELECT auction, bidder, 0.908 * price AS price, date_time, extra,
+          CASE WHEN HOUR(date_time) BETWEEN 8 AND 18 THEN 'day' WHEN HOUR(date_time) NOT BETWEEN 7 AND 19 THEN 'night' ELSE 'dusk' END AS light,
+          char_length(extra) - char_length(replace(extra, 'c', '')) AS letters
+        FROM bid WHERE 0.908 * price > 1000000 AND 0.908 * price < 50000000""",
+    ),
+    "q15": Query(("bid",), f"SELECT {DAY} AS bid_day, {REPORT} FROM bid GROUP BY {DAY}", is_updating=True),
+    "q16": Query(
+        ("bid",),
+        f"SELECT channel, {DAY} AS bid_day, max(DATE_FORMAT(date_time, 'HH:mm')) AS clock, {REPORT} FROM bid GROUP BY channel, {DAY}",
+        is_updating=True,
     ),
     # Flink's `avg` of integers is an integer, so the query casts the argument.
     "q17": Query(
@@ -103,6 +157,20 @@ QUERIES = {
         FROM bid GROUP BY auction, DATE_FORMAT(date_time, 'yyyy-MM-dd')""",
         is_updating=True,
     ),
+    "q18": Query(
+        ("bid",),
+        """SELECT auction, bidder, price, channel, url, date_time, extra
+        FROM (SELECT *, row_number() OVER (PARTITION BY bidder, auction ORDER BY date_time DESC, price, extra) AS place FROM bid) ranked
+        WHERE place <= 1""",
+        is_updating=True,
+    ),
+    "q19": Query(
+        ("bid",),
+        """SELECT auction, bidder, price, channel, url, date_time, extra, place
+        FROM (SELECT *, row_number() OVER (PARTITION BY auction ORDER BY price DESC, extra) AS place FROM bid) ranked
+        WHERE place <= 10""",
+        is_updating=True,
+    ),
     "q20": Query(
         ("bid", "auction"),
         """SELECT b.auction, b.bidder, b.price, b.channel, b.url, b.date_time AS bid_time, b.extra AS bid_extra, a.item,
@@ -110,7 +178,26 @@ QUERIES = {
         FROM bid b JOIN auction a ON b.auction = a.id WHERE a.category = 10""",
         KEPT,
     ),
+    "q21": Query(
+        ("bid",),
+        f"""SELECT auction, bidder, price, channel,
+          CASE WHEN lower(channel) = 'web' THEN '0' WHEN lower(channel) = 'app' THEN '1' ELSE {ITEM_ID} END AS channel_id
+        FROM bid WHERE {ITEM_ID} IS NOT NULL OR lower(channel) IN ('web', 'app')""",
+    ),
+    "q22": Query(
+        ("bid",),
+        """SELECT auction, bidder, price, channel,
+          SPLIT_INDEX(url, '/', 2) AS host, SPLIT_INDEX(url, '/', 3) AS folder, SPLIT_INDEX(url, '/', 4) AS subfolder FROM bid""",
+    ),
+    "q23": Query(
+        ("bid", "person", "auction"),
+        """SELECT b.bidder, b.price, b.channel, b.url, b.extra AS bid_extra, p.name, p.email, p.credit_card, p.city, p.state,
+          p.extra AS person_extra, a.item, a.description, a.initial_bid, a.reserve, a.date_time, a.expires, a.category, a.extra
+        FROM bid b JOIN person p ON p.id = b.bidder JOIN auction a ON a.seller = b.bidder""",
+    ),
 }
+# The rows of these queries depend on the clock.
+BY_CLOCK = {"q12"}
 
 
 @functools.lru_cache(maxsize=64)
@@ -132,8 +219,9 @@ def fields(topic, number, ms, draw):
     person = number // 50
     if topic == "bid":
         auction, price = recent(draw, person * 3 + 2, 100), int(100 * 10 ** (6 * draw()))
+        # The hot bidder is not the hot seller, or q23 would pair half of all bids with half of all auctions.
         return (
-            f'"auction":{auction},"bidder":{recent(draw, person, 1000)},"price":{price},'
+            f'"auction":{auction},"bidder":{recent(draw, person, 1000) + 1},"price":{price},'
             f'"channel":"{CHANNELS[number % 4]}","url":"https://auctions.example/item?id={auction}"'
         )
     if topic == "auction":
@@ -180,6 +268,11 @@ def load(broker, connection, topic, event_count, events_per_s):
     """Creates a topic and its source, fills the topic, and returns the number of its records."""
     broker.operate("PUT", f"topics/{topic}", {"partition_count": PARTITIONS})
     connection.execute(f"CREATE SOURCE {topic} ({columns(topic, text='TEXT', time='TIMESTAMP')})")
+    if topic == "bid":
+        connection.execute("CREATE SOURCE arrived (bidder BIGINT) WITH (topic = 'bid', idle_advance = true)")
+        broker.operate("PUT", "topics/side", {"partition_count": 1})
+        connection.execute("CREATE SOURCE side (id BIGINT PRIMARY KEY, label TEXT)")
+        connection.execute(f"INSERT INTO side SELECT value, 'label ' || value FROM generate_series(0, {LABEL_COUNT - 1})")
     paths = [os.path.join(Broker.scratch, f"{topic}-{partition}.jsonl") for partition in range(PARTITIONS)]
     with concurrent.futures.ProcessPoolExecutor(PARTITIONS) as pool:
         counts = [pool.submit(write_partition, path, topic, at, event_count, events_per_s) for at, path in enumerate(paths)]
@@ -200,7 +293,7 @@ def polylog_job(name):
     return f"CREATE {'MATERIALIZED VIEW' if query.is_updating else 'SINK'} {name} {query.options} AS {query.text}"
 
 
-def flink_command(place, broker, names, ends):
+def flink_command(place, broker, names, ends, heap="1g"):
     """The command of one JVM that runs these queries in turn. `place` is the folder of the client `flink`.
 
     Query N writes the topic `flink_N` exactly once, and commits its offsets to the group `flink_N`. An updating query
@@ -223,12 +316,16 @@ def flink_command(place, broker, names, ends):
         for topic in query.topics:
             declared = columns(topic, text="STRING", time="TIMESTAMP_LTZ(3)")
             script += [f"DROP TABLE IF EXISTS {topic}", f"CREATE TABLE {topic} ({declared}) WITH ({options(topic, reading)})"]
+        if name == "q12":
+            script.append("CREATE TEMPORARY VIEW arrived AS SELECT bidder, PROCTIME() AS arrival FROM bid")
+        if name == "q13":
+            script.append(f"CREATE TABLE side (id BIGINT, label STRING) WITH ({options('side', reading)})")
         writing = {"sink.delivery-guarantee": "exactly-once", "sink.transactional-id-prefix": output}
         writing["properties.transaction.timeout.ms"] = 600_000
         body = "debezium-json" if query.is_updating else "json"
-        script.append(f"CREATE TABLE {output} WITH ({options(output, writing, body)}) AS {query.text}")
+        script.append(f"CREATE TABLE {output} WITH ({options(output, writing, body)}) AS {query.flink or query.text}")
     path = os.path.join(folder, "script.sql")
     with open(path, "w", encoding="utf-8") as file:
         file.writelines(f"{statement};\n" for statement in script)
     jars = os.pathsep.join([os.path.join(place, "classes"), os.path.join(place, "jars", "*")])
-    return ["java", "-Xmx1g", f"-Djava.io.tmpdir={folder}", "-cp", jars, "FlinkSql", path]
+    return ["java", f"-Xmx{heap}", f"-Djava.io.tmpdir={folder}", "-cp", jars, "FlinkSql", path]
