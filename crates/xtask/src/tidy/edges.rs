@@ -82,10 +82,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("specs", &[]),
     // The workspace in `sql/` knows no kernel: the worker is a client of the broker.
     ("dialect", &[]),
-    ("continuous", &["dialect"]),
-    ("topics", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api"]),
-    ("tables", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api", "topics"]),
-    ("polylog-sql", &["model", "kafka-client", "schemas", "sql-api", "topics", "dialect", "continuous", "tables"]),
+    ("spill", &[]),
+    ("continuous", &["dialect", "spill"]),
+    ("topics", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api", "spill", "continuous"]),
+    ("tables", &["model", "kafka-wire", "kafka-client", "schemas", "sql-api", "spill", "continuous", "topics"]),
+    (
+        "polylog-sql",
+        &["model", "kafka-client", "schemas", "sql-api", "spill", "topics", "dialect", "continuous", "tables"],
+    ),
     ("xtask", &[]),
 ];
 
