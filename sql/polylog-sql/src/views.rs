@@ -8,14 +8,17 @@
 use crate::session::rewrite::name_columns;
 use crate::sink::Recipe;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
-use datafusion::sql::sqlparser::ast::{Cte, Ident, Query, Statement, TableAlias, With};
+use datafusion::sql::sqlparser::ast::{Cte, Ident, Query, Statement, TableAlias, TableFactor, Visit, Visitor, With};
 use sql_api::query::Failure;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use topics::{Catalog, Declared, PlainView, Relation};
 
 const VIEWS_MAX: usize = 64;
 const DEPTH_MAX: usize = 16;
+/// Ends the name of a view's definition.
+const SUFFIX: &str = " (view)";
 
 /// By their names in the statement or in its views.
 pub type Relations = BTreeMap<String, Arc<Relation>>;
@@ -81,7 +84,7 @@ fn define_views(
     let mut new_names = HashMap::new();
     for (name, declared) in read {
         let Some(PlainView { query, selected }) = &declared.plain_view else { continue };
-        let new_name = format!("{name} (view)");
+        let new_name = format!("{name}{SUFFIX}");
         if !definitions.iter().any(|known| known.alias.name.value == new_name) {
             let mut own = Recipe::parse(query)?;
             name_columns(&mut own);
@@ -98,7 +101,24 @@ fn define_views(
         new_names.insert(name.clone(), new_name);
     }
     topics::rename_tables(statement, new_names);
-    Ok(())
+    statement.visit(&mut LookupCheck).break_value().map_or(Ok(()), Err)
+}
+
+/// Refuses a lookup in a plain view, whose rows have no key.
+struct LookupCheck;
+
+impl Visitor for LookupCheck {
+    type Break = Failure;
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Failure> {
+        match factor {
+            TableFactor::Table { name, version: Some(_), .. } if name.to_string().contains(SUFFIX) => {
+                let message = "FOR SYSTEM_TIME needs a table or a materialized view, and not a plain view.";
+                ControlFlow::Break(Failure::new("0A000", message))
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    }
 }
 
 /// A name as SQL's text.
