@@ -55,6 +55,14 @@ def terminal(command, environment):
         os.close(other)
 
 
+def is_ended_by_ctrl_c(process):
+    """Between two fetches a cancellation meets no statement, as in PostgreSQL, so the user presses again."""
+    process.send_signal(signal.SIGINT)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(5)
+    return process.returncode is not None
+
+
 def live_at_a_terminal(programs, absent):
     if "psql" not in programs:
         raise Skip(absent.get("psql", "it is not installed"))
@@ -72,8 +80,8 @@ def live_at_a_terminal(programs, absent):
                 await_text("Rome")
                 writer.execute("INSERT INTO orders (city) VALUES (%s)", [f"new-{number}"])
                 await_text(f"new-{number}")
-                process.send_signal(signal.SIGINT)
-                await_text("cancelled")
+                until(lambda: is_ended_by_ctrl_c(process), WAIT_S, f"Ctrl-C ends {command}")
+                expect(process.returncode in (0, 1), f"{command} ends by itself: {process.returncode}")
         with terminal([*psql, "-c", "SUBSCRIBE orders"], environment) as (_, await_text):
             await_text("COPY (SUBSCRIBE ...) TO STDOUT")
         until(lambda: len(children(broker.worker_id)) == 1, WAIT_S, "each subscription ends with its client")
