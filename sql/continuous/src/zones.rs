@@ -3,8 +3,8 @@
 //!
 //! Owns: the bounds of such windows. Must not know: SQL, or watermarks.
 //!
-//! Bound `n` is the first instant at which the local clock shows `n` slides after 1970, or a later time. The bounds never
-//! go back, so the windows of one slide cover every instant once.
+//! Bound `n` is the first instant at which the local clock shows `n` slides after 1970, or a later time. The bounds
+//! never go back, so the windows of one slide cover every instant once.
 
 use chrono::{DateTime, TimeZone};
 use chrono_tz::Tz;

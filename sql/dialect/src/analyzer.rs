@@ -106,8 +106,11 @@ impl Scope<'_> {
             Expr::BinaryExpr(binary) if !binary.op.is_logic_operator() => {
                 operators::binary(&self.operand(&binary.left)?, binary.op, &self.operand(&binary.right)?)?
             }
-            // DataFusion merges two lists for one value, and gives false or true for an empty result even if that value is null.
-            Expr::BinaryExpr(BinaryExpr { left, right, .. }) if matches!((&**left, &**right), (Expr::InList(one), Expr::InList(other)) if one.expr == other.expr) =>
+            // DataFusion merges two lists for one value, and gives false or true for an empty result even if that value
+            // is null.
+            Expr::BinaryExpr(BinaryExpr { left, right, .. })
+                if let (Expr::InList(one), Expr::InList(other)) = (&**left, &**right)
+                    && one.expr == other.expr =>
             {
                 **right =
                     by_column("unmerged", &self.operand(right)?, DataType::Boolean, |column| Ok(column.clone())).expr;

@@ -152,8 +152,8 @@ impl Operator for Join {
             let (earliest, latest) = self.reach.partners(side, times[row]).into_inner();
             let mut from = (earliest, 0);
             loop {
-                let room = pairs_max - candidates.rows.len();
-                self.sides[1 - side].rows.find(hash, from, latest, room, &mut candidates.partners)?;
+                let capacity = pairs_max - candidates.rows.len();
+                self.sides[1 - side].rows.find(hash, from, latest, capacity, &mut candidates.partners)?;
                 candidates.rows.resize(candidates.partners.len(), row as u32);
                 let Some(&(time, number)) = candidates.partners.get(pairs_max - 1) else { break };
                 from = (time, number + 1);

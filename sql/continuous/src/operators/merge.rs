@@ -11,8 +11,8 @@ use crate::state::{Codec, split_number, with_number};
 use datafusion::arrow::array::RecordBatch;
 use spill::{Budget, Key, SpillMap, Value};
 
-/// A hash table of groups cannot spill in part. It is emptied when it is this many times smaller than the budget, because
-/// its states exist three times while they are copied.
+/// A hash table of groups cannot spill in part. It is emptied when it is this many times smaller than the budget,
+/// because its states exist three times while they are copied.
 const BUDGET_DIVISOR: usize = 12;
 
 pub(super) fn must_spill(groups_bytes: usize, budget: &Budget) -> bool {

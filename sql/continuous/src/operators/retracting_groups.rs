@@ -4,7 +4,7 @@
 //! Owns: what each aggregate must keep in order to forget a row. Must not know: why a row leaves.
 //!
 //! ```text
-//! groups:  key                        -> the number of rows, as a Sum | a Sum for each call that adds | the last result
+//! groups:  key                        -> a Sum that counts rows | a Sum for each call that adds | the last result
 //! values:  key | call u16 | arguments -> the number of such rows
 //! ```
 //! DataFusion's sliding accumulators forget only their oldest row, so they cannot serve here. DataFusion still computes

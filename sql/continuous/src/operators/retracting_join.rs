@@ -3,8 +3,8 @@
 //!
 //! Owns: the rows of both sides, and each row's number of matches. Must not know: event times.
 //!
-//! A preserved row without a match appears with nulls at once. Its first match takes that row back, and the retraction of
-//! its last match brings that row again.
+//! A preserved row without a match appears with nulls at once. Its first match takes that row back, and the retraction
+//! of its last match brings that row again.
 
 use super::pairing::{Candidate, Cursor, Pairing, RowIndex};
 use crate::checkpoint::{Chunks, Store};

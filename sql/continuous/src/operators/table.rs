@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Reduces the records of a topic to the latest row of each key. Queries, jobs and lookups all read a table this way.
 //!
-//! Owns: the rows, and the changes that a batch of records makes. Must not know: envelopes, or how a record names its key.
+//! Owns: the rows, and the changes that a batch of records makes. Must not know: envelopes, or how a record names its
+//! key.
 //!
 //! ```text
 //! value: row | partition i32 | is deletion u8 | timestamp i64

@@ -3,11 +3,11 @@
 //!
 //! Owns: the open windows. Must not know: how a row got its window.
 //!
-//! Each epoch aggregates into a fresh hash table, whose states then become a delta. The operator holds the same chunks as
-//! the checkpoint: a base, and deltas of up to twice its size. Closing a window merges them.
+//! Each epoch aggregates into a fresh hash table, whose states then become a delta. The operator holds the same chunks
+//! as the checkpoint: a base, and deltas of up to twice its size. Closing a window merges them.
 //!
-//! A window is one slice, except in a long `HOP`. There a row comes only once, with the time of its last window, and each
-//! window merges the slices that it covers.
+//! A window is one slice, except in a long `HOP`. There a row comes only once, with the time of its last window, and
+//! each window merges the slices that it covers.
 
 use super::grouping::Grouping;
 use super::merge::{Merge, must_spill};

@@ -158,9 +158,9 @@ impl<'a> Compiler<'a> {
             let limit = last_limit.filter(|_| at + 1 == plan.window_expr.len());
             let mut windows = partition_by.iter().filter_map(|key| time_column(key, schema, &stream.times));
             let window = windows.find(|(_, time)| time.to_end().is_some());
-            let follows_time = window.is_none() && leading_time(order_by, schema, &stream.times).is_some();
+            let is_by_time = window.is_none() && leading_time(order_by, schema, &stream.times).is_some();
             let ranking = match function.fun.name() {
-                "row_number" if !follows_time => Some(Ranking::RowNumber),
+                "row_number" if !is_by_time => Some(Ranking::RowNumber),
                 "rank" => Some(Ranking::Rank),
                 "dense_rank" => Some(Ranking::DenseRank),
                 _ => None,

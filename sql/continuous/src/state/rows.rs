@@ -230,8 +230,8 @@ impl RowLog {
         self.by_latest.insert((latest, first));
         self.changed.insert(first);
         self.chunks.insert(first, Chunk { batch: Some(batch), count, bytes, latest });
-        // A spilled row first goes to the memory of its map, where it takes more room. Without this bound, the log would
-        // spill all its rows before the budget sees any relief.
+        // A spilled row first goes to the memory of its map, where it takes more room. Without this bound, the log
+        // would spill all its rows before the budget sees any relief.
         let mut freed_bytes = 0;
         while freed_bytes < 2 * bytes && self.reservation.must_spill() {
             freed_bytes += self.spill_oldest()?;

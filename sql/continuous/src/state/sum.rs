@@ -3,8 +3,9 @@
 //!
 //! Owns: the arithmetic and the bytes of such a sum. Must not know: groups.
 //!
-//! Subtracting a float does not undo adding it: `1e20 + 1 - 1e20` is 0, and an infinity never leaves. So the sum is kept
-//! exactly, as one wide integer for each 32 powers of two. The result then depends only on the values that are present.
+//! Subtracting a float does not undo adding it: `1e20 + 1 - 1e20` is 0, and an infinity never leaves. So the sum is
+//! kept exactly, as one wide integer for each 32 powers of two. The result then depends only on the values that are
+//! present.
 
 use datafusion::arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array};
 use datafusion::arrow::datatypes::{DataType, i256};

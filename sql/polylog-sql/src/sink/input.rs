@@ -72,7 +72,8 @@ impl Pending {
     }
 }
 
-/// Compaction removes a tombstone after some time. A job that has not read it by then would keep the deleted row forever.
+/// Compaction removes a tombstone after some time. A job that has not read it by then would keep the deleted row
+/// forever.
 struct Tombstones {
     retention_ms: i64,
     caught_up_at_ms: i64,

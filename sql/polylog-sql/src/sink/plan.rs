@@ -103,7 +103,7 @@ impl Recipe {
     }
 
     /// Whether `job`, which is this plan, reads a table other than by lookups.
-    pub fn follows_tables(&self, job: &Job) -> bool {
+    pub fn reads_tables(&self, job: &Job) -> bool {
         job.reads().iter().any(|read| !read.is_lookup && self.inputs[read.input].declared.columns.key().is_some())
     }
 

@@ -120,8 +120,8 @@ impl Reader {
         let backlogs =
             Vec::from_iter(backlogs.filter_map(|place| Some((place, job.partition_watermark(place.0, place.1)?))));
         let slowest = backlogs.iter().map(|(_, watermark)| *watermark).min().unwrap_or(i64::MIN);
-        // A partition at its end holds the watermark until it is idle. One that keeps getting old records never is, so the
-        // wait has an end, and the open windows then spill.
+        // A partition at its end holds the watermark until it is idle. One that keeps getting old records never is, so
+        // the wait has an end, and the open windows then spill.
         let quiet =
             timed().flat_map(|input| input.quiet_partitions().map(|at| job.partition_watermark(input.number, at)));
         let is_held = quiet.min().is_some_and(|quiet| slowest.saturating_sub(quiet.unwrap_or(i64::MIN)) > LEAD_MS_MAX);

@@ -134,7 +134,7 @@ impl NewJob {
         let mut recipe = catalog.ask(move |_, client| NewJob::fix_start(&options, client, recipe)).await?;
         let job = recipe.compile(catalog.budget()).await?;
         NewJob::explain(catalog, &self.options, &recipe, &job);
-        if self.options.text("epoch").is_none() && recipe.follows_tables(&job) {
+        if self.options.text("epoch").is_none() && recipe.reads_tables(&job) {
             recipe.epoch_ms = TABLE_EPOCH_MS;
         }
         let schema = job.output_schema();
@@ -178,7 +178,7 @@ impl NewJob {
     pub fn explain(catalog: &Catalog, options: &Options, recipe: &Recipe, job: &Job) {
         job.notices().for_each(|text| catalog.notice(text.to_owned()));
         if options.text("start").is_some_and(|start| !start.eq_ignore_ascii_case("earliest"))
-            && recipe.follows_tables(job)
+            && recipe.reads_tables(job)
         {
             catalog.notice("the option start applies only to events; a table is always read whole".to_owned());
         }

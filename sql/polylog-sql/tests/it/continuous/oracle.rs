@@ -22,7 +22,8 @@ enum Late {
     Behind,
     /// The partition's watermark has reached the end of the record's first window. The numbers are seconds.
     Window { slide: i64, size: i64 },
-    /// Only a record that is `Behind` can be late, and the job tells which are. The sessions must equal those of the rest.
+    /// Only a record that is `Behind` can be late, and the job tells which are. The sessions must equal those of the
+    /// rest.
     Session,
 }
 
