@@ -11,6 +11,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import cdc
+import changes
 import clients
 import dialect
 import flink
@@ -28,6 +29,7 @@ from runner import read_arguments, run_or_list
 
 MODULES = [
     cdc,
+    changes,
     clients,
     dialect,
     flink,
