@@ -23,9 +23,7 @@ def psql(program):
         command = [program, "-X", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-h", host, "-p", port, "-U", user, *arguments]
         environment = {"PATH": os.environ["PATH"], "PGPASSWORD": password}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False)
-        # The user may only read, and so is told that the topic's compaction is unknown.
-        complaints = [line for line in done.stderr.splitlines() if not line.startswith("NOTICE:  you may not see whether")]
-        equal((done.returncode, complaints), (0, []), f"the end of psql {arguments}")
+        equal((done.returncode, done.stderr), (0, ""), f"the end of psql {arguments}")
         return done.stdout.splitlines()
 
     equal(run("-c", r"\dt", "-c", r"\d"), ["public|orders|table|ann"] * 2, "the tables")

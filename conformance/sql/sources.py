@@ -72,7 +72,7 @@ def envelopes():
         equal(reading(connection, "changes"), ["debezium", "id"], "a topic of change events")
         equal(reading(reader, "orders_count")[0], "upsert", "a sink whose result changes")
         noticed(connection, "DESCRIBE changes", "Debezium's change events", "no Connect schemas")
-        noticed(reader, "SELECT id FROM orders_now", "may not see whether")
+        equal(reading(reader, "orders_now"), ["upsert", "_key"], "a compacted topic for a user who may only read")
 
         for number, (columns, options, wanted) in enumerate(
             [

@@ -130,9 +130,17 @@ fn describe(
 ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigError> {
     let name = resource.resource_name.as_str();
     let refuse = |code: ErrorCode, message: &str| Err((code, message.to_owned()));
-    authorize(cx.who, resource.resource_type, name, Action::DescribeSettings)?;
+
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-    let keys = keys.map(|keys| keys.iter().map(Text::as_str).collect());
+    let keys = match authorize(cx.who, resource.resource_type, name, Action::DescribeSettings) {
+        Ok(()) => keys.map(|keys| keys.iter().map(Text::as_str).collect()),
+        // SQL reads a compacted topic as a table. Without these settings, a mere reader would get other rows than the owner.
+        Err(_) if resource.resource_type == TOPIC && cx.who.principal.requester().protocol == Some("sql") => {
+            authorize(cx.who, TOPIC, name, Action::Describe)?;
+            Some(BTreeSet::from(["cleanup.policy", "delete.retention.ms"]))
+        }
+        Err(refusal) => return Err(refusal),
+    };
     let writer = Rows { request, keys, brokers: cx.brokers() };
     match resource.resource_type {
         TOPIC if !map::is_topic_name(name) => refuse(ErrorCode::InvalidTopicException, "The topic name is invalid."),
