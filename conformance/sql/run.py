@@ -14,6 +14,7 @@ import cdc
 import clients
 import dialect
 import flink
+import history
 import jobs
 import limits
 import prompt
@@ -38,6 +39,7 @@ MODULES = [
     rights,
     sources,
     tables,
+    history,
     workers,
 ]
 
@@ -45,6 +47,7 @@ MODULES = [
 def main():
     given = read_arguments(__doc__)
     jobs.rounds = given.rounds or jobs.rounds
+    history.is_quick = given.quick
     prompt.is_quick = given.quick
     programs, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
     cases = [case for module in MODULES for case in module.cases(programs, absent)]

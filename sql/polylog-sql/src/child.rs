@@ -100,9 +100,10 @@ fn limit_this_process(memory_bytes_max: u64) -> io::Result<()> {
 fn sandbox_of(start: &Start) -> Sandbox {
     let mut sandbox = Sandbox { readable: Vec::new(), writable: vec![start.scratch.clone()], ports: None };
     let tables = start.tables_folder().map(ToOwned::to_owned);
-    match start.role {
-        Role::Job { .. } => sandbox.writable.extend(tables),
-        Role::Postgres { .. } | Role::Query { .. } => sandbox.readable.extend(tables),
+    if start.writes_tables() {
+        sandbox.writable.extend(tables);
+    } else {
+        sandbox.readable.extend(tables);
     }
     // The ports of partition leaders, of a bucket and of its credential service are not known in advance.
     if start.broker.kafka_ignores_leaders && !start.uses_bucket() {
@@ -127,7 +128,7 @@ fn perform(start: Start, broker: Broker, front: Front, client: UnixStream) -> io
             let mut report = |status: &Status| (front.tell)(News::Status(status.clone()));
             let end = match kind {
                 Kind::Sink | Kind::View => crate::sink::run(&broker, name, *id, &start.budget(), &mut report),
-                Kind::Table => tables::keep(&broker, name, *id, &start.limits, &mut report),
+                Kind::Table => tables::keep(&broker, name, *id, &start.limits, &start.budget(), &mut report),
                 Kind::Source | Kind::PlainView => End::Failed("A source or a plain view is not a job.".to_owned()),
             };
             (front.tell)(News::End(end));

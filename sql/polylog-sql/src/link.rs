@@ -70,9 +70,9 @@ pub enum News {
 }
 
 impl Start {
-    /// The folder of the namespace's tables, if the child uses tables and they are on a disk.
+    /// The folder of the namespace's tables, if they are on a disk.
     pub fn tables_folder(&self) -> Option<&Path> {
-        self.grant.tables_url.as_ref()?.strip_prefix("file://").filter(|_| self.uses_tables()).map(Path::new)
+        self.grant.tables_url.as_ref()?.strip_prefix("file://").map(Path::new)
     }
 
     /// The bounds on the state of a job, or on the tables that a statement reads. The rest of the child's memory holds
@@ -85,11 +85,12 @@ impl Start {
     }
 
     pub fn uses_bucket(&self) -> bool {
-        self.uses_tables() && self.tables_folder().is_none()
+        self.tables_folder().is_none()
     }
 
-    fn uses_tables(&self) -> bool {
-        matches!(self.role, Role::Postgres { .. } | Role::Query { .. } | Role::Job { kind: Kind::Table, .. })
+    /// Every other child only reads tables.
+    pub fn writes_tables(&self) -> bool {
+        matches!(self.role, Role::Job { kind: Kind::Table, .. })
     }
 }
 

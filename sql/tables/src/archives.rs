@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finds the table of a topic for a query, and lists the table's files.
+//! Finds the table of a topic for a query or a job, and lists the table's files.
 //!
 //! Invariants:
 //! - A query never loses old records unseen. Without the files, a query runs only if the log has every record.
@@ -12,21 +12,23 @@ use crate::error::Result;
 use crate::folder::Folder;
 use crate::layout::{Layout, PARTITION};
 use crate::parts::Part;
+use crate::replay::{Replay, first_offsets};
 use crate::scan::{Archived, Listed};
-use crate::table::Table;
+use crate::table::{Position, Table};
 use async_trait::async_trait;
 use datafusion::common::DataFusionError;
 use iceberg::spec::{Datum, ManifestEntry, PrimitiveLiteral};
 use kafka_client::fetcher::Fetcher;
 use kafka_client::topics::LATEST;
 use kafka_client::{Client, ClientError};
+use spill::Budget;
 use sql_api::job::Object;
 use sql_api::query::Failure;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use topics::{Archive, Broker, Columns, History};
+use topics::{Archive, Bounds, Broker, Columns, Envelope, History, Replayed, VisitRecord};
 
 /// A session remembers the manifests of so many tables. Then the session forgets them all.
 const TABLES_MAX: usize = 8;
@@ -48,27 +50,108 @@ struct Known {
     manifests: HashMap<String, Vec<Arc<Listed>>>,
 }
 
+/// The newest version of a table.
+struct Listing {
+    table: Table,
+    position: Position,
+    files: Vec<Arc<Listed>>,
+}
+
 impl Archives {
     pub fn new(broker: Broker) -> Archives {
         Archives { broker, client: Arc::default(), known: Arc::default() }
     }
 
-    fn find(&self, topic: &str, columns: Columns) -> std::result::Result<Option<Archive>, Failure> {
+    /// Reads each partition whose log begins after its offset in `starts`, which is 0 by default. `None` if there is no
+    /// such partition, or no table that extends the log.
+    ///
+    /// # Errors
+    /// The user may not read the topic, or this worker cannot read the table.
+    pub fn replay(
+        &self,
+        topic: &str,
+        envelope: Envelope,
+        starts: &BTreeMap<i32, i64>,
+        bounds: &Bounds,
+        budget: &Budget,
+    ) -> std::result::Result<Option<Replay>, Failure> {
+        let of = |offsets: &BTreeMap<i32, i64>, partition: i32| offsets.get(&partition).copied().unwrap_or(0);
+        let behind = Vec::from_iter(bounds.iter().filter(|(partition, (first, _))| of(starts, **partition) < *first));
+        if behind.is_empty() || !self.extends_log(topic, envelope)? {
+            return Ok(None);
+        }
+        self.find(topic, |Listing { table, position, files }| {
+            let mut unread = BTreeMap::new();
+            let mut complete_from = BTreeMap::new();
+            let mut has_gaps = position.missed_offsets > 0;
+            for (&partition, &(first, end)) in behind {
+                let next = of(&position.next_offsets, partition);
+                // The table gives all that it has, because the log may have lost tombstones to compaction.
+                unread.insert(partition, of(starts, partition)..next.min(end).max(first));
+                complete_from
+                    .insert(partition, if next < first { first } else { of(&position.complete_from, partition) });
+                has_gaps |= (1..first).contains(&next);
+            }
+            let mut replay = Replay::open(table.folder, files, unread, budget)?;
+            replay.complete_from = complete_from;
+            replay.has_gaps = has_gaps;
+            Ok(replay)
+        })
+    }
+
+    /// Lowers each partition's offset to that of the table's first event at or after a time.
+    pub fn rewind(
+        &self,
+        topic: &str,
+        time_ms: i64,
+        offsets: &mut BTreeMap<i32, i64>,
+    ) -> std::result::Result<(), Failure> {
+        if self.has_whole_log(topic)? || !self.extends_log(topic, Envelope::Append)? {
+            return Ok(());
+        }
+        let micros = time_ms.saturating_mul(1000);
+        let search = |Listing { table, files, .. }| {
+            for file in files.iter().filter(|file| file.bounds[2].is_some_and(|(_, max)| max >= micros)) {
+                if file.bounds[1].is_none_or(|(min, _)| offsets.values().any(|offset| min < *offset)) {
+                    for (partition, first) in first_offsets(&table.folder, file, |_, _, time| time >= Some(micros))? {
+                        offsets.entry(partition).and_modify(|offset| *offset = first.min(*offset));
+                    }
+                }
+            }
+            Ok(())
+        };
+        self.find(topic, search).map(drop)
+    }
+
+    /// A compacted log lacks nothing that a reader wants, unless retention also removes the rows of a table.
+    fn extends_log(&self, topic: &str, envelope: Envelope) -> std::result::Result<bool, Failure> {
+        let configs = self.with_client(|client| Ok(topics::configs(client, topic)))??;
+        let policy = configs.get("cleanup.policy");
+        Ok(policy.is_none_or(|it| !it.contains("compact") || it.contains("delete") && envelope != Envelope::Append))
+    }
+
+    fn has_whole_log(&self, topic: &str) -> std::result::Result<bool, Failure> {
+        let bounds = self.with_client(|client| client.topic(topic).and_then(|topic| client.bounds(&topic)))?;
+        Ok(bounds.values().all(|(start, _)| *start == 0))
+    }
+
+    fn find<T>(&self, topic: &str, read: impl FnOnce(Listing) -> Result<T>) -> std::result::Result<Option<T>, Failure> {
         let Some(job) = self.broker.find::<Object>(&format!("/v1/topics/{}/table", topics::escape(topic)))? else {
             return Ok(None);
         };
         // The broker forgets the stats of a job at a restart.
         let is_new = job.status.map_or(now_ms() - job.created_at_ms < START_MS_MAX, |status| status.records_out == 0);
-        let why = match self.open(topic, &job.definition.plan, columns) {
-            Ok(Some(archive)) => {
-                return self.with_client(|client| check_reading(client, topic)).map(|()| Some(archive));
-            }
+        let listing = self.list(&job.definition.plan);
+        if matches!(listing, Ok(Some(_))) {
+            self.with_client(|client| check_reading(client, topic))?;
+        }
+        let why = match listing.and_then(|listing| listing.map(read).transpose()) {
+            Ok(Some(found)) => return Ok(Some(found)),
             Ok(None) if is_new => return Ok(None),
             Ok(None) => "this worker finds no table there".to_owned(),
             Err(error) => error.to_string(),
         };
-        let bounds = self.with_client(|client| client.topic(topic).and_then(|topic| client.bounds(&topic)))?;
-        if bounds.values().all(|(start, _)| *start == 0) {
+        if self.has_whole_log(topic)? {
             tracing::warn!(topic, location = job.definition.plan, "reading the log in place of the table: {why}");
             return Ok(None);
         }
@@ -87,7 +170,7 @@ impl Archives {
         Ok(answer)
     }
 
-    fn open(&self, topic: &str, location: &str, columns: Columns) -> Result<Option<Archive>> {
+    fn list(&self, location: &str) -> Result<Option<Listing>> {
         let lock = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = lock().remove(location);
         let Known { folder, mut manifests } = match kept {
@@ -105,6 +188,15 @@ impl Archives {
         }
         let mut files: Vec<_> = current.values().flatten().cloned().collect();
         files.sort_by_key(|file| (file.part.day, file.bounds[1]));
+        let mut known = lock();
+        if known.len() >= TABLES_MAX {
+            known.clear();
+        }
+        known.insert(location.to_owned(), Known { folder, manifests: current });
+        Ok(Some(Listing { position: table.position()?, table, files }))
+    }
+
+    fn archive(&self, topic: &str, columns: Columns, Listing { table, position, files }: Listing) -> Result<Archive> {
         let mut layouts = BTreeMap::new();
         for file in &files {
             if let Entry::Vacant(free) = layouts.entry(file.part.layout) {
@@ -112,16 +204,11 @@ impl Archives {
             }
         }
         let broker = self.broker.clone();
-        let store = folder.store()?;
+        let store = table.folder.store()?;
         let id = table.metadata.uuid();
         let archived =
             Archived { topic: topic.to_owned(), broker, store, id, schema: columns.schema(), columns, layouts, files };
-        let mut known = lock();
-        if known.len() >= TABLES_MAX {
-            known.clear();
-        }
-        known.insert(location.to_owned(), Known { folder, manifests: current });
-        Ok(Some(Archive { table: Arc::new(archived), next_offsets: table.position()?.next_offsets }))
+        Ok(Archive { table: Arc::new(archived), next_offsets: position.next_offsets })
     }
 }
 
@@ -131,9 +218,34 @@ impl History for Archives {
         let archives = self.clone();
         let topic = topic.to_owned();
         let columns = columns.clone();
-        let found = tokio::task::spawn_blocking(move || archives.find(&topic, columns)).await;
+        let find = move || archives.find(&topic, |listing| archives.archive(&topic, columns, listing));
+        let found = tokio::task::spawn_blocking(find).await;
         let found = found.map_err(|why| DataFusionError::External(Box::new(why)))?;
         found.map_err(|failure| DataFusionError::External(Box::new(failure)))
+    }
+
+    fn visit(
+        &self,
+        topic: &str,
+        envelope: Envelope,
+        bounds: &Bounds,
+        budget: &Budget,
+        visit: &mut VisitRecord<'_>,
+    ) -> std::result::Result<Replayed, Failure> {
+        let Some(mut replay) = self.replay(topic, envelope, &BTreeMap::new(), bounds, budget)? else {
+            return Ok(Replayed::default());
+        };
+        let next_offsets = replay.unread().iter().map(|(partition, range)| (*partition, range.end)).collect();
+        'replay: while !replay.unread().is_empty() {
+            for page in replay.read(&BTreeSet::new())? {
+                for (offset, record) in page.records() {
+                    if visit(page.partition, offset, &record)?.is_break() {
+                        break 'replay;
+                    }
+                }
+            }
+        }
+        Ok(Replayed { next_offsets, is_complete: replay.complete_from.values().all(|offset| *offset == 0) })
     }
 
     /// The scan reports a table that cannot be read.

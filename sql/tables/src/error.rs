@@ -32,3 +32,14 @@ impl<E: std::error::Error> From<E> for TableError {
         TableError::Passing(error.to_string())
     }
 }
+
+/// A map without a disk grows until its owner stops.
+pub fn check_memory(budget: &spill::Budget, bytes: usize) -> Result<()> {
+    let bytes_max = budget.memory_bytes_max();
+    if budget.has_disk() || bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(TableError::Lasting(format!(
+        "the table needs over {bytes_max} bytes of memory, and spilling is off. Raise sql.spill_bytes_max"
+    )))
+}

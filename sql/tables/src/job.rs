@@ -8,6 +8,7 @@ use crate::error::{Result, TableError};
 use crate::keeper::Keeper;
 use crate::maintenance::Reach;
 use crate::records::day_of;
+use spill::Budget;
 use sql_api::job::{End, Object, Status};
 use sql_api::worker::Limits;
 use std::convert::Infallible;
@@ -32,10 +33,17 @@ const SMALL_COMMIT_BYTES_MAX: u64 = 1 << 20;
 const SAVED_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Keeps the topic `name` as a table, for the job `id`. Blocks until the job ends, and reports about once a second.
-pub fn keep(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut dyn FnMut(&Status)) -> End {
+pub fn keep(
+    broker: &Broker,
+    name: &str,
+    id: u64,
+    limits: &Limits,
+    budget: &Budget,
+    report: &mut dyn FnMut(&Status),
+) -> End {
     let buffer_bytes_max = BUFFER_BYTES_MAX.min(limits.child_memory_bytes_max / BUFFERS_IN_MEMORY);
     loop {
-        let Err(error) = run(broker, name, id, buffer_bytes_max, report);
+        let Err(error) = run(broker, name, id, buffer_bytes_max, budget, report);
         match error {
             // One of two writers always wins, so the table advances until the broker stops one of them.
             TableError::Overtaken => {
@@ -47,12 +55,19 @@ pub fn keep(broker: &Broker, name: &str, id: u64, limits: &Limits, report: &mut 
     }
 }
 
-fn run(broker: &Broker, name: &str, id: u64, bytes_max: u64, report: &mut dyn FnMut(&Status)) -> Result<Infallible> {
+fn run(
+    broker: &Broker,
+    name: &str,
+    id: u64,
+    bytes_max: u64,
+    budget: &Budget,
+    report: &mut dyn FnMut(&Status),
+) -> Result<Infallible> {
     let job: Object = broker.get(&format!("/v1/topics/{}/table", topics::escape(name)))?;
     if job.id != id {
         return Err(TableError::Passing("another job has replaced this job".to_owned()));
     }
-    let mut keeper = Keeper::open(broker, name, &job.definition.plan, bytes_max)?;
+    let mut keeper = Keeper::open(broker, name, &job.definition.plan, bytes_max, budget)?;
     report(&keeper.status());
     let started = Instant::now();
     let mut pace = Pace { saved: SAVED_TIME_MAX, committed: None, waiting_since: None };

@@ -5,7 +5,8 @@
 //! After any error, drop the keeper and open another.
 //! Must not know: when a step is due.
 
-use crate::draft::{Change, Draft, TOTAL_BYTES, TOTAL_RECORDS};
+use crate::deletes::Deletes;
+use crate::draft::{Change, Draft, TOTAL_BYTES, TOTAL_RECORDS, now_ms};
 use crate::error::{Result, TableError};
 use crate::folder::Folder;
 use crate::layout::{self, Layout};
@@ -18,15 +19,17 @@ use kafka_client::fetcher::{Fetcher, OffsetReset, Visit};
 use kafka_client::groups::Committer;
 use kafka_client::topics::{LATEST, Topic};
 use kafka_client::{Client, ClientError};
+use spill::Budget;
 use sql_api::job::Status;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
-use topics::{Broker, Columns, Origin, Sample};
+use topics::{Broker, Columns, Envelope, FIRST_LOAD_MS, Origin, Sample};
 
 /// Each day in a commit costs a file and about 5 KB of memory. At this number the keeper commits.
 const DAYS_MAX: usize = 4096;
 /// A field that none of so many records of a commit has gets no column yet.
 const SAMPLE_RECORDS: u64 = 10_000;
+const START_AGAIN: &str = "Move the table's folder away, and resume for a new table";
 
 /// One writer of one table.
 pub struct Keeper {
@@ -40,7 +43,11 @@ pub struct Keeper {
     buffer_bytes_max: u64,
     /// Each partition's last stable offset at the last look.
     ends: BTreeMap<i32, i64>,
+    looked_at_ms: i64,
     may_tell_group: bool,
+    deletes: Deletes,
+    /// Tells people that the table may read its topic otherwise than they expect.
+    envelope_note: Option<String>,
 }
 
 impl Keeper {
@@ -48,13 +55,20 @@ impl Keeper {
     ///
     /// # Errors
     /// `Lasting` if the location belongs to another topic of this name.
-    pub fn open(broker: &Broker, topic: &str, location: &str, buffer_bytes_max: u64) -> Result<Keeper> {
+    pub fn open(
+        broker: &Broker,
+        topic: &str,
+        location: &str,
+        buffer_bytes_max: u64,
+        budget: &Budget,
+    ) -> Result<Keeper> {
         let mut client = broker.kafka()?;
         let topic = find(&mut client, topic, location)?;
         let folder = Folder::open(location)?;
+        let mut deletes = Deletes::new(broker, budget);
         let mut table = match Table::by_listing(&folder)? {
             Some(table) => table,
-            None => create(folder)?,
+            None => create(folder, &mut deletes)?,
         };
         table.mend_hint()?;
         if table.folder.create(HINT, table.version.to_string().into())? {
@@ -63,7 +77,7 @@ impl Keeper {
             return Err(TableError::Lasting(why.to_owned()));
         }
         if table.metadata.location() != location {
-            table = maintenance::relocate(&table)?;
+            table = maintenance::relocate(&table, &mut deletes)?;
         }
         let position = table.position()?;
         let mut keeper = Keeper {
@@ -76,7 +90,10 @@ impl Keeper {
             records: Records::default(),
             buffer_bytes_max,
             ends: BTreeMap::new(),
+            looked_at_ms: 0,
             may_tell_group: true,
+            deletes,
+            envelope_note: None,
         };
         keeper.look()?;
         Ok(keeper)
@@ -98,6 +115,7 @@ impl Keeper {
             self.fetcher = Fetcher::new(self.topic.clone(), positions);
         }
         let asked: Vec<_> = indexes.into_iter().map(|index| (index, LATEST)).collect();
+        self.looked_at_ms = now_ms();
         self.ends = self.client.offsets(&self.topic, &asked)?;
         Ok(())
     }
@@ -127,6 +145,12 @@ impl Keeper {
                 Ok(Visit::Taken)
             })?;
         }
+        if self.fetcher.take_gap() || !resets.is_empty() {
+            self.check_tombstones()?;
+        }
+        if self.is_caught_up() {
+            self.position.caught_up_at_ms = Some(self.looked_at_ms);
+        }
         Ok(())
     }
 
@@ -153,17 +177,24 @@ impl Keeper {
     pub fn commit(&mut self) -> Result<()> {
         // A fetch by name may have read a recreated topic.
         self.look()?;
-        let (layout, needs_rewrite) = Layout::of(&self.table)?.following(&self.table, &self.newest_columns()?)?;
+        let layout = Layout::of(&self.table)?;
+        let described = self.describe(&layout.columns)?;
+        let (layout, needs_rewrite) = layout.following(&self.table, &self.with_sample(described))?;
         let mut draft = Draft::new(&self.table, &layout)?;
         // The buffer empties first, which makes room for a rewrite.
         let added = parts::write(&self.broker, &self.table.folder, &layout, std::mem::take(&mut self.records))?;
         if needs_rewrite {
+            self.deletes.reset();
             maintenance::rewrite(&self.broker, &mut draft)?;
         }
         draft.write_manifest(Change { added, ..Change::default() })?;
-        draft.position.next_offsets = self.fetcher.positions();
-        draft.position.missed_offsets = self.position.missed_offsets;
-        let table = draft.commit(if needs_rewrite { Operation::Overwrite } else { Operation::Append })?;
+        draft.position = Position { next_offsets: self.fetcher.positions(), ..self.position.clone() };
+        draft.position.caught_up_at_ms.get_or_insert(now_ms() + FIRST_LOAD_MS);
+        for partition in self.topic.indexes() {
+            draft.position.complete_from.entry(partition).or_insert(0);
+        }
+        let operation = if needs_rewrite { Operation::Overwrite } else { Operation::Append };
+        let table = draft.commit(operation, &mut self.deletes)?;
         self.position = table.position()?;
         self.table = table;
         self.tell_group();
@@ -172,10 +203,9 @@ impl Keeper {
 
     /// Merges small files and manifests. Returns whether the table changed. Needs the memory of an empty buffer.
     pub fn merge(&mut self, reach: Reach) -> Result<bool> {
-        let Some(table) = maintenance::merge(&self.table, reach, self.buffer_bytes_max)? else {
+        let Some(table) = maintenance::merge(&self.table, reach, self.buffer_bytes_max, &mut self.deletes)? else {
             return Ok(false);
         };
-        self.position = table.position()?;
         self.table = table;
         Ok(true)
     }
@@ -202,27 +232,77 @@ impl Keeper {
             records_out: rows,
             bad_records: self.position.bad_records,
             committed_at_ms: Some(self.table.metadata.last_updated_ms()),
-            note: note.or_else(|| layout::note(&self.table)),
+            note: [note, layout::note(&self.table), self.envelope_note.clone()]
+                .into_iter()
+                .flatten()
+                .reduce(|all, note| format!("{all}; {note}")),
             location: Some(self.table.folder.url().to_owned()),
             ..Status::default()
         }
     }
 
-    /// The columns that SQL sees. Without a schema, the fields of the buffered records count too.
-    fn newest_columns(&self) -> Result<Vec<Columns>> {
-        let described = topics::describe(&self.broker, &self.topic.name)?;
-        if described.origin != Origin::Sample || described.envelope == topics::Envelope::Debezium {
-            return Ok(vec![described]);
+    /// The columns that SQL sees. A table with rows keeps its envelope and its key, on which its readers rely.
+    fn describe(&mut self, own: &Columns) -> Result<Columns> {
+        let mut relation =
+            |envelope| topics::topic_relation(&self.broker, &mut self.client, &self.topic.name, envelope);
+        let mut found = relation(None)?;
+        let mut columns = found.declared.columns;
+        self.envelope_note = found.notices.pop().filter(|_| columns.envelope == Envelope::Append);
+        if self.table.total(TOTAL_RECORDS) == 0 {
+            return Ok(columns);
+        }
+        if columns.envelope != own.envelope {
+            self.envelope_note = Some(format!(
+                "the table keeps its envelope '{}', although the topic now has '{}'. {START_AGAIN}",
+                own.envelope.name(),
+                columns.envelope.name()
+            ));
+            columns = relation(Some(own.envelope))?.declared.columns;
+        }
+        // Inference takes the key's fields from the key of a record, and finds none in an empty log.
+        let is_comparable = match columns.origin {
+            Origin::Declared => !columns.fields.is_empty(),
+            Origin::Registry { .. } | Origin::Sample => !columns.primary_key.is_empty() && !own.primary_key.is_empty(),
+        };
+        let [old, new] = [own, &columns].map(|it| BTreeSet::from_iter(&it.primary_key));
+        if own.envelope != Envelope::Append && is_comparable && old != new {
+            return Err(TableError::Lasting(format!(
+                "the primary key has changed from {:?} to {:?}. {START_AGAIN}, or declare the former key with CREATE \
+                 SOURCE under the topic's name",
+                own.primary_key, columns.primary_key
+            )));
+        }
+        Ok(Columns { primary_key: own.primary_key.clone(), ..columns })
+    }
+
+    /// Without a schema, the fields of the buffered records count too.
+    fn with_sample(&self, described: Columns) -> Vec<Columns> {
+        if described.origin != Origin::Sample || described.envelope == Envelope::Debezium {
+            return vec![described];
         }
         let mut sample = Sample::default();
         self.records.some_bodies(SAMPLE_RECORDS).for_each(|body| sample.add(body));
         let sampled = Columns::of(Origin::Sample, sample.into_type());
         let sampled = Columns { fields: sampled.fields, is_scalar: sampled.is_scalar, ..described.clone() };
-        Ok(vec![described, sampled])
+        vec![described, sampled]
     }
 
     fn behind(&self, offsets: &BTreeMap<i32, i64>) -> u64 {
         self.ends.iter().map(|(partition, end)| (end - offsets.get(partition).unwrap_or(&0)).max(0) as u64).sum()
+    }
+
+    /// Compaction removes a tombstone after some time. A table that has missed it would show the deleted row forever.
+    fn check_tombstones(&mut self) -> Result<()> {
+        let behind_ms = self.position.caught_up_at_ms.map_or(0, |then| now_ms() - then);
+        if Layout::of(&self.table)?.columns.key().is_none()
+            || behind_ms <= topics::tombstone_retention_ms(&mut self.client, &self.topic.name)
+        {
+            return Ok(());
+        }
+        Err(TableError::Lasting(format!(
+            "the job was behind for longer than the topic's delete.retention.ms, and compaction may have removed \
+             deletions that the table lacks. {START_AGAIN}"
+        )))
     }
 
     fn check_resets(&mut self, resets: &[OffsetReset]) -> Result<()> {
@@ -232,9 +312,10 @@ impl Keeper {
         {
             return Err(TableError::Lasting(format!(
                 "{topic}-{partition} ends at offset {to_offset}, but the table holds records up to {from_offset}. The \
-                 broker has lost records or runs on a backup. Move the table's folder away, and resume for a new table"
+                 broker has lost records or runs on a backup. {START_AGAIN}"
             )));
         }
+        self.position.complete_from.extend(resets.iter().map(|reset| (reset.partition, reset.to_offset)));
         // A new table begins wherever the topic begins, and compaction removes only superseded records.
         let is_new = self.position.next_offsets.is_empty() && resets.iter().all(|reset| reset.from_offset == 0);
         let is_compacted =
@@ -286,7 +367,7 @@ fn find(client: &mut Client, name: &str, location: &str) -> Result<Topic> {
 }
 
 /// Commits an empty snapshot, so that readers find the table before its first record.
-fn create(folder: Folder) -> Result<Table> {
+fn create(folder: Folder, deletes: &mut Deletes) -> Result<Table> {
     let (table, layout) = Layout::begin(folder)?;
-    Draft::new(&table, &layout)?.commit(Operation::Append)
+    Draft::new(&table, &layout)?.commit(Operation::Append, deletes)
 }

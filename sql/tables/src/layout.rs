@@ -24,6 +24,8 @@ pub const PARTITION: &str = "_topic_partition";
 pub const ENVELOPE: &str = "_envelope";
 pub const DAY: &str = "_timestamp_day";
 const CURRENT: &str = "polylog.layout";
+/// Precedes the current number in a keyed table. Version 0.2.0 then stops, and appends no rows without their deletes.
+const KEYED: &str = "keyed-";
 /// Every commit writes all layouts again. Beyond this size the columns stay as they are.
 const LAYOUT_BYTES_MAX: usize = 4 << 20;
 
@@ -63,7 +65,7 @@ impl Layout {
 
     /// The table's current layout.
     pub fn of(table: &Table) -> Result<Layout> {
-        let number = table.metadata.properties().get(CURRENT).and_then(|number| number.parse().ok());
+        let number = table.metadata.properties().get(CURRENT).and_then(|it| it.trim_start_matches(KEYED).parse().ok());
         Layout::numbered(table, number.ok_or_else(|| foreign(table))?)
     }
 
@@ -80,8 +82,8 @@ impl Layout {
     /// The properties that make this layout the current one.
     pub fn properties(&self) -> Result<HashMap<String, String>> {
         let property = Property { schema_id: self.schema.schema_id(), columns: self.columns.clone() };
-        Ok([(CURRENT.to_owned(), self.number.to_string()), (key(self.number), serde_json::to_string(&property)?)]
-            .into())
+        let current = format!("{}{}", self.columns.key().map_or("", |_| KEYED), self.number);
+        Ok([(CURRENT.to_owned(), current), (key(self.number), serde_json::to_string(&property)?)].into())
     }
 
     /// Returns the layout that also has the columns of each of `news`, and whether older files need a rewrite for it.
@@ -89,12 +91,22 @@ impl Layout {
     /// # Errors
     /// `Lasting` if a newer schema of the registry contradicts an older one.
     pub fn following(self, table: &Table, news: &[Columns]) -> Result<(Layout, bool)> {
-        let columns = news.iter().try_fold(self.columns.clone(), |old, new| joined(&old, new)).map_err(|why| {
+        let mut columns = news.iter().try_fold(self.columns.clone(), |old, new| joined(&old, new)).map_err(|why| {
             TableError::Lasting(format!(
                 "{why}, and a table's column cannot follow. Register a compatible schema, or choose the column's type \
                  with CREATE SOURCE under the topic's name. Then resume"
             ))
         })?;
+        if let Some(new) = news.last() {
+            columns.envelope = new.envelope;
+            columns.primary_key.clone_from(&new.primary_key);
+        }
+        if let Some(name) = columns.primary_key.iter().find(|name| columns.fields.iter().all(|it| it.name != **name)) {
+            return Err(TableError::Lasting(format!(
+                "the key's field {name:?} cannot be a column of the table. Choose the columns with CREATE SOURCE under \
+                 the topic's name. Then resume"
+            )));
+        }
         if columns == self.columns || is_full(table) {
             return Ok((self, false));
         }

@@ -4,7 +4,8 @@
 //! ```text
 //! job: the pace -> keeper: the steps -> records -> parts: Parquet -> draft: a snapshot -> table: versions -> folder
 //!                     |-> layout, evolution: columns       |-> maintenance: merges and the sweep
-//! archives: the files of a query -> scan: DataFusion's plan
+//! draft -> deletes: position deletes -> latest: the latest row of each key
+//! archives: the files of a reader -> scan: DataFusion's plan, or replay: records in the order of the log
 //! ```
 //! Invariants:
 //! - A table holds each committed record below its offsets once. Put-if-absent alone decides between two writers.
@@ -13,16 +14,19 @@
 //! Must not know: sessions, workers, or how a body is decoded.
 
 mod archives;
+mod deletes;
 mod draft;
 mod error;
 mod evolution;
 mod folder;
 mod job;
 mod keeper;
+mod latest;
 mod layout;
 mod maintenance;
 mod parts;
 mod records;
+mod replay;
 mod scan;
 mod table;
 
@@ -32,4 +36,5 @@ pub use folder::{make_directory, usable_bytes};
 pub use job::keep;
 pub use keeper::Keeper;
 pub use maintenance::Reach;
+pub use replay::{Page, Replay};
 pub use table::{Position, Table};

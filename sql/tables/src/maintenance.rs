@@ -7,6 +7,7 @@
 //!
 //! Must not know: when maintenance runs.
 
+use crate::deletes::Deletes;
 use crate::draft::{Change, Draft};
 use crate::error::Result;
 use crate::layout::Layout;
@@ -20,7 +21,7 @@ use topics::Broker;
 /// A merge joins so many files of one size class, and so many small manifests.
 const FAN_IN: usize = 8;
 /// A manifest with half as many files is left alone until one of its files is merged.
-const MANIFEST_FILES_MAX: usize = 512;
+pub const MANIFEST_FILES_MAX: usize = 512;
 /// One merge considers so many small files. Later merges take the rest.
 const CANDIDATES_MAX: usize = 100_000;
 /// One merge rewrites about so many buffers, because new records wait meanwhile.
@@ -39,7 +40,7 @@ pub enum Reach {
 }
 
 /// Returns the next version, or `None` if nothing is worth merging.
-pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64) -> Result<Option<Table>> {
+pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64, deletes: &mut Deletes) -> Result<Option<Table>> {
     let layout = Layout::of(table)?;
     let mut draft = Draft::new(table, &layout)?;
     let has_many = draft.manifests.iter().filter(|manifest| is_small(manifest)).count() >= FAN_IN;
@@ -90,7 +91,7 @@ pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64) -> Result<Optio
         }
     }
     draft.write_manifest(change)?;
-    draft.commit(Operation::Replace).map(Some)
+    draft.commit(Operation::Replace, deletes).map(Some)
 }
 
 /// Decodes every file of the draft's base again, and replaces these manifests of the draft.
@@ -107,7 +108,7 @@ pub fn rewrite(broker: &Broker, draft: &mut Draft<'_>) -> Result<()> {
 }
 
 /// Writes the folder's present URL into the metadata, after somebody has moved or copied the folder.
-pub fn relocate(table: &Table) -> Result<Table> {
+pub fn relocate(table: &Table, deletes: &mut Deletes) -> Result<Table> {
     let layout = Layout::of(table)?;
     let mut draft = Draft::new(table, &layout)?;
     for manifest in std::mem::take(&mut draft.manifests) {
@@ -117,7 +118,7 @@ pub fn relocate(table: &Table) -> Result<Table> {
         let kept = table.entries(&manifest)?.into_iter().map(moved).collect::<Result<_>>()?;
         draft.write_manifest(Change { kept, ..Change::default() })?;
     }
-    draft.commit(Operation::Replace)
+    draft.commit(Operation::Replace, deletes)
 }
 
 /// Deletes the versions before the one that was the newest a day ago, and the older files that this version lacks.
@@ -161,7 +162,7 @@ pub fn sweep(table: &Table, now: SystemTime) -> Result<()> {
     unused.iter().try_for_each(|name| folder.delete(name))
 }
 
-fn is_small(manifest: &ManifestFile) -> bool {
+pub fn is_small(manifest: &ManifestFile) -> bool {
     let count = manifest.added_files_count.unwrap_or(0) + manifest.existing_files_count.unwrap_or(0);
     (count as usize) < MANIFEST_FILES_MAX / 2
 }

@@ -16,7 +16,7 @@ use datafusion::arrow::array::{ArrayRef, LargeBinaryBuilder, RecordBatch};
 use datafusion::arrow::compute::CastOptions;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::nested_struct::cast_column;
-use datafusion::parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use datafusion::parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
 use datafusion::parquet::arrow::arrow_writer::ArrowWriterOptions;
 use datafusion::parquet::arrow::{ArrowWriter, ProjectionMask};
 use datafusion::parquet::basic::{Compression, ZstdLevel};
@@ -62,6 +62,11 @@ impl Part {
         };
         Ok(Part { name, day, layout: layout as u32, record_bytes, bad_rows })
     }
+
+    /// The UUID in the name.
+    pub fn id(&self) -> &str {
+        self.name.rsplit(['_', '.']).nth(1).unwrap_or_default()
+    }
 }
 
 /// Decodes the records, and writes one file for each day.
@@ -96,13 +101,18 @@ pub fn join(folder: &Folder, layout: &Layout, day: Day, parts: &[Part]) -> Resul
     file.finish(folder)
 }
 
+/// Some columns of a file.
+pub fn batches(folder: &Folder, name: &str, columns: &[&str]) -> Result<ParquetRecordBatchReader> {
+    let reader = ParquetRecordBatchReaderBuilder::try_new(folder.read(name)?)?;
+    let chosen = columns.iter().filter_map(|name| reader.schema().index_of(name).ok());
+    let chosen = ProjectionMask::roots(reader.parquet_schema(), chosen);
+    Ok(reader.with_projection(chosen).build()?)
+}
+
 /// The records from which a file was made.
 pub fn read(folder: &Folder, part: &Part) -> Result<Records> {
-    let reader = ParquetRecordBatchReaderBuilder::try_new(folder.read(&part.name)?)?;
-    let raw = RAW_COLUMNS.iter().filter_map(|name| reader.schema().index_of(name).ok());
-    let raw = ProjectionMask::roots(reader.parquet_schema(), raw);
     let mut records = Records::default();
-    for batch in reader.with_projection(raw).build()? {
+    for batch in batches(folder, &part.name, &RAW_COLUMNS)? {
         records::restore(&batch?, &mut |partition, offset, record| {
             records.push(partition, offset, record);
             Ok(())
@@ -118,7 +128,7 @@ pub fn moved(file: &DataFile, folder: &Folder) -> Result<DataFile> {
     Ok(moved.lower_bounds(file.lower_bounds().clone()).upper_bounds(file.upper_bounds().clone()).build()?)
 }
 
-fn described(folder: &Folder, part: &Part, rows: u64, bytes: u64) -> DataFileBuilder {
+pub fn described(folder: &Folder, part: &Part, rows: u64, bytes: u64) -> DataFileBuilder {
     let mut file = DataFileBuilder::default();
     file.content(DataContentType::Data).file_format(DataFileFormat::Parquet).file_path(folder.url_of(&part.name));
     file.partition(Struct::from_iter([part.day.map(Literal::date)])).record_count(rows).file_size_in_bytes(bytes);

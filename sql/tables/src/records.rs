@@ -11,6 +11,7 @@
 
 use crate::error::{Result, TableError};
 use crate::layout::{ENVELOPE, PARTITION};
+use bytes::Buf;
 use datafusion::arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Int32Type, Int64Type, TimestampMicrosecondType};
@@ -42,27 +43,13 @@ pub struct Records {
 pub struct Held {
     pub partition: i32,
     pub offset: i64,
-    timestamp_ms: i64,
-    header_count: i32,
-    /// -1 for NULL.
-    key_bytes: i32,
-    value_bytes: i32,
-    /// The key, the value and the headers.
+    /// The result of [`pack`].
     bytes: Box<[u8]>,
 }
 
 impl Records {
     pub fn push(&mut self, partition: i32, offset: i64, record: &Record<'_>) {
-        let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i32);
-        let held = Held {
-            partition,
-            offset,
-            timestamp_ms: record.timestamp_ms,
-            header_count: record.header_count,
-            key_bytes: length(record.key),
-            value_bytes: length(record.value),
-            bytes: [record.key.unwrap_or_default(), record.value.unwrap_or_default(), record.headers].concat().into(),
-        };
+        let held = Held { partition, offset, bytes: pack(record).into() };
         (self.bytes, self.count) = (self.bytes + held.memory_bytes(), self.count + 1);
         self.days.entry(day_of(record.timestamp_ms)).or_default().push(held);
     }
@@ -84,18 +71,39 @@ impl Records {
 
 impl Held {
     pub fn record(&self) -> Record<'_> {
-        let (key, rest) = self.bytes.split_at(self.key_bytes.max(0) as usize);
-        let (value, headers) = rest.split_at(self.value_bytes.max(0) as usize);
-        let key = (self.key_bytes >= 0).then_some(key);
-        let value = (self.value_bytes >= 0).then_some(value);
-        let Held { timestamp_ms, header_count, .. } = *self;
-        // A decoder takes only the size from `fields`.
-        Record { offset_delta: 0, timestamp_ms, key, value, headers, header_count, fields: &self.bytes }
+        unpack(&self.bytes)
     }
 
     pub fn memory_bytes(&self) -> u64 {
         (self.bytes.len() + OVERHEAD_BYTES) as u64
     }
+}
+
+fn length(bytes: Option<&[u8]>) -> i32 {
+    bytes.map_or(-1, |bytes| bytes.len() as i32)
+}
+
+/// The time, the number of headers, the lengths of the key and the value (-1 for NULL), and then those three parts.
+pub fn pack(record: &Record<'_>) -> Vec<u8> {
+    let Record { timestamp_ms, key, value, headers, header_count, .. } = *record;
+    let counts = [header_count, length(key), length(value)].map(i32::to_be_bytes);
+    let time = timestamp_ms.to_be_bytes();
+    [&time[..], counts.as_flattened(), key.unwrap_or_default(), value.unwrap_or_default(), headers].concat()
+}
+
+/// Takes only bytes that [`pack`] gave in this process.
+pub fn unpack(mut bytes: &[u8]) -> Record<'_> {
+    let timestamp_ms = bytes.get_i64();
+    let header_count = bytes.get_i32();
+    let lengths = [bytes.get_i32(), bytes.get_i32()];
+    let fields = bytes;
+    let [key, value] = lengths.map(|length| bytes.split_off(..usize::try_from(length).ok()?));
+    // A decoder takes only the size from `fields`.
+    Record { offset_delta: 0, timestamp_ms, key, value, headers: bytes, header_count, fields }
+}
+
+pub fn damaged() -> TableError {
+    TableError::Lasting("a data file of the table is damaged".to_owned())
 }
 
 pub fn envelope(record: &Record<'_>) -> Option<Vec<u8>> {
@@ -109,7 +117,6 @@ pub fn envelope(record: &Record<'_>) -> Option<Vec<u8>> {
 
 /// Passes each row's partition, offset and record. The batch has at least the [`RAW_COLUMNS`].
 pub fn restore(batch: &RecordBatch, visit: &mut dyn FnMut(i32, i64, &Record<'_>) -> Result<()>) -> Result<()> {
-    let damaged = || TableError::Lasting("a data file of the table is damaged".to_owned());
     let [partitions, offsets, times, keys, values, envelopes] =
         RAW_COLUMNS.map(|name| batch.column_by_name(name).ok_or_else(damaged));
     let partitions = partitions?.as_primitive_opt::<Int32Type>().ok_or_else(damaged)?;

@@ -5,7 +5,7 @@
 //! metadata/version-hint.text      N, or a smaller number after a crash
 //! metadata/vN.metadata.json       written with put-if-absent: this write is the commit
 //! metadata/*.avro                 manifest lists and manifests
-//! data/*.parquet                  see parts.rs
+//! data/*.parquet                  see parts.rs and deletes.rs
 //! ```
 //! Invariants:
 //! - Version N + 1 is built from version N alone, and never applied to a later one. So a commit starts at the table's
@@ -14,10 +14,13 @@
 //!
 //! Must not know: topics, or the contents of a data file. Source: Apache Iceberg's table specification, version 2.
 
+use crate::draft::TOTAL_RECORDS;
 use crate::error::{Result, TableError};
 use crate::folder::Folder;
 use bytes::Bytes;
-use iceberg::spec::{FormatVersion, Manifest, ManifestEntry, ManifestFile, ManifestList, Snapshot, TableMetadata};
+use iceberg::spec::{
+    FormatVersion, Manifest, ManifestContentType, ManifestEntry, ManifestFile, ManifestList, Snapshot, TableMetadata,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +37,10 @@ pub struct Position {
     pub next_offsets: BTreeMap<i32, i64>,
     /// The offsets that retention removed before the job read them.
     pub missed_offsets: u64,
+    /// For each partition, the offset from which the table has missed no record.
+    pub complete_from: BTreeMap<i32, i64>,
+    /// The job has read every tombstone that is older than this time.
+    pub caught_up_at_ms: Option<i64>,
     /// The rows with an `_error`.
     pub bad_records: u64,
 }
@@ -87,10 +94,17 @@ impl Table {
         if self.metadata.current_snapshot().is_none() {
             return Ok(Position::default());
         }
-        self.summary(POSITION).and_then(|text| serde_json::from_str(text).ok()).ok_or_else(|| {
-            let url = self.folder.url();
-            TableError::Lasting(format!("another program has written to {url}, so the table's offsets are unknown"))
-        })
+        let mut position: Position =
+            self.summary(POSITION).and_then(|text| serde_json::from_str(text).ok()).ok_or_else(|| {
+                let url = self.folder.url();
+                TableError::Lasting(format!("another program has written to {url}, so the table's offsets are unknown"))
+            })?;
+        // Version 0.2.0 did not store where its gaps are. Only a row for each offset proves that there is none.
+        let is_complete = position.next_offsets.values().sum::<i64>() as u64 == self.total(TOTAL_RECORDS);
+        for (partition, next) in &position.next_offsets {
+            position.complete_from.entry(*partition).or_insert(if is_complete { 0 } else { *next });
+        }
+        Ok(position)
     }
 
     /// A number of the current snapshot's summary, such as `total-records`. An absent number is 0.
@@ -102,8 +116,13 @@ impl Table {
         self.metadata.current_snapshot()?.summary().additional_properties.get(key)
     }
 
-    /// The manifests of the current snapshot.
+    /// The manifests of the current snapshot's data files.
     pub fn manifests(&self) -> Result<Vec<ManifestFile>> {
+        Ok(self.all_manifests()?.into_iter().filter(|it| it.content == ManifestContentType::Data).collect())
+    }
+
+    /// The manifests of the current snapshot's data files and delete files.
+    pub fn all_manifests(&self) -> Result<Vec<ManifestFile>> {
         self.metadata.current_snapshot().map_or(Ok(Vec::new()), |snapshot| self.manifests_of(snapshot))
     }
 

@@ -34,8 +34,11 @@ pub use decode::{Change, Decoder, micros_of_millis, timestamp_of};
 pub use keys::EncodeKey;
 pub use names::{rename_tables, respell};
 pub use notices::Notices;
-pub use relation::{Declared, EventTime, PlainView, Relation, describe, relation, topic_relation};
+pub use relation::{
+    Declared, EventTime, FIRST_LOAD_MS, PlainView, Relation, configs, describe, relation, tombstone_retention_ms,
+    topic_relation,
+};
 pub use sample::Sample;
 pub use scan::{first_key, visit_keyed};
-pub use table::{Archive, History};
+pub use table::{Archive, Bounds, History, Replayed, VisitRecord};
 pub use write::{Writer, writer_schema};

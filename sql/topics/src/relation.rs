@@ -15,6 +15,12 @@ use sql_api::job::{Kind, Object};
 use sql_api::query::Failure;
 use std::collections::BTreeMap;
 
+/// The default of `delete.retention.ms`, for a user who may not see the topic's settings.
+const TOMBSTONE_RETENTION_MS: i64 = 86_400_000;
+/// The first load of a table gets this much time beyond `delete.retention.ms`, or no job could ever read a topic that
+/// keeps its tombstones for milliseconds.
+pub const FIRST_LOAD_MS: i64 = 3_600_000;
+
 /// The first line of a stored plan, which every reader of a source, sink or view needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Declared {
@@ -195,7 +201,14 @@ fn stored(broker: &Broker, name: &str) -> Result<Option<(Object, Declared)>, Fai
     }
 }
 
-fn configs(client: &mut Client, topic: &str) -> Result<BTreeMap<String, String>, Failure> {
+/// A reader that is behind for longer than this can miss deletions.
+pub fn tombstone_retention_ms(client: &mut Client, topic: &str) -> i64 {
+    let configs = client.topic_configs(topic).unwrap_or_default();
+    configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(TOMBSTONE_RETENTION_MS)
+}
+
+/// The topic's settings. Empty if the user may not see them.
+pub fn configs(client: &mut Client, topic: &str) -> Result<BTreeMap<String, String>, Failure> {
     match client.topic_configs(topic).map_err(failure_of) {
         Err(failure) if failure.code == "42501" => Ok(BTreeMap::new()),
         configs => configs,

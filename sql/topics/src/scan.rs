@@ -10,6 +10,7 @@ use crate::decode::Decoder;
 use crate::keys::Keys;
 use crate::latest::LatestRows;
 use crate::notices::Notices;
+use crate::table::{Bounds, History};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::{DataFusionError, Result};
@@ -179,6 +180,8 @@ pub(crate) struct Order {
     pub ranges: Vec<Range>,
     /// The query wants only these keys of a view. A partition can then have several ranges, in ascending order.
     pub keys: Option<Keys>,
+    /// The topic is a table whose log, with these bounds, has lost its oldest records.
+    pub history: Option<(Arc<dyn History>, Bounds)>,
     pub budget: Budget,
     pub limit: Option<usize>,
     pub meter: Arc<Meter>,
@@ -241,13 +244,27 @@ struct ScanLane {
 }
 
 impl ScanLane {
-    fn run(mut self, ranges: &[Range]) -> Result<(), Failure> {
-        if ranges.is_empty() {
+    fn run(mut self, mut ranges: Vec<Range>) -> Result<(), Failure> {
+        let order = self.order.clone();
+        if let Some((history, bounds)) = &order.history {
+            let name = &order.topic.name;
+            let mut push = |partition, offset, record: &Record<'_>| self.push(partition, offset, record);
+            let replayed = history.visit(name, order.columns.envelope, bounds, &order.budget, &mut push)?;
+            if !replayed.is_complete {
+                order.meter.notices.add(format!(
+                    "topic {name:?} has lost its oldest records, so rows without a later change may be missing"
+                ));
+            }
+            for range in &mut ranges {
+                let next =
+                    replayed.next_offsets.get(&range.partition).copied().unwrap_or(0).clamp(range.start, range.end);
+                self.progress.offsets_read += (next - std::mem::replace(&mut range.start, next)) as u64;
+            }
+            ranges.retain(|range| range.start < range.end);
+        } else if ranges.is_empty() {
             return Ok(());
         }
-        let order = self.order.clone();
-
-        order.read(ranges, &mut |step| match step {
+        order.read(&ranges, &mut |step| match step {
             Step::Skipped(reset) => {
                 order.meter.notices.add(format!("the topic lost records during the query: {reset}"));
                 Ok(ControlFlow::Continue(()))
@@ -366,7 +383,7 @@ impl ExecutionPlan for TopicScan {
             progress: Progress::default(),
             order,
         };
-        stream.spawn_blocking(move || lane.run(&ranges).map_err(|why| DataFusionError::External(Box::new(why))));
+        stream.spawn_blocking(move || lane.run(ranges).map_err(|why| DataFusionError::External(Box::new(why))));
         Ok(stream.build())
     }
 }

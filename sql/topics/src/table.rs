@@ -4,7 +4,7 @@
 //! Invariant: within one query, every scan of a topic ends at the same offsets, and yields each record once.
 
 use crate::broker::{Broker, failure_of};
-use crate::columns::Columns;
+use crate::columns::{Columns, Envelope};
 use crate::keys::{EncodeKey, KeySearch};
 use crate::ranges::{Window, window};
 use crate::relation::Relation;
@@ -19,9 +19,11 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::union::UnionExec;
 use futures::future::BoxFuture;
 use kafka_client::Client;
+use model::batch::Record;
 use spill::Budget;
 use sql_api::query::Failure;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The older records of topics, in a form that is quicker to query than the log, and that outlives the log.
@@ -30,10 +32,40 @@ pub trait History: Send + Sync {
     /// `None` if the topic has no archive.
     async fn of(&self, topic: &str, columns: &Columns) -> Result<Option<Archive>>;
 
+    /// Visits the archived records of each partition whose log has lost records, in the order of their offsets. Blocks.
+    fn visit(
+        &self,
+        _topic: &str,
+        _: Envelope,
+        _: &Bounds,
+        _: &Budget,
+        _: &mut VisitRecord<'_>,
+    ) -> Result<Replayed, Failure> {
+        Ok(Replayed::default())
+    }
+
     /// The columns of the topic's archive, if the user may read one. Blocks.
     fn columns(&self, _topic: &str) -> Option<Columns> {
         None
     }
+}
+
+impl std::fmt::Debug for dyn History {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("history")
+    }
+}
+
+/// Takes a record with its partition and offset.
+pub type VisitRecord<'a> = dyn FnMut(i32, i64, &Record<'_>) -> Result<ControlFlow<()>, Failure> + 'a;
+
+/// The outcome of [`History::visit`].
+#[derive(Default)]
+pub struct Replayed {
+    /// The offset at which the log continues, for each visited partition.
+    pub next_offsets: BTreeMap<i32, i64>,
+    /// The archive had every record that the log has lost.
+    pub is_complete: bool,
 }
 
 /// The archived records of one topic.
@@ -45,7 +77,7 @@ pub struct Archive {
 }
 
 /// The first offset and the last stable offset of each partition.
-type Bounds = BTreeMap<i32, (i64, i64)>;
+pub type Bounds = BTreeMap<i32, (i64, i64)>;
 
 /// The state of one session that its tables share.
 pub(crate) struct Shared {
@@ -113,7 +145,7 @@ impl TopicTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let Relation { topic, declared, .. } = &*self.relation;
+        let Relation { topic, declared, configs, is_view, .. } = &*self.relation;
         if declared.plain_view.is_some() {
             let message = format!("A query of the system tables cannot also read the view {:?}.", topic.name);
             return Err(external(Failure::new("0A000", message)));
@@ -129,11 +161,11 @@ impl TopicTable {
         let asked = self.shared.ask(move |shared, client| {
             // The index answers first, so that its offsets lie below the ends that this query fixes.
             let search = KeySearch::start(shared, &relation, &conditions);
-            let (topic, mut ranges) = ranges(shared, client, &relation, &conditions)?;
+            let (topic, bounds, mut ranges) = ranges(shared, client, &relation, &conditions)?;
             let keys = search.map(|search| search.narrow(shared, &topic, &mut ranges));
-            Ok((topic, ranges, keys))
+            Ok((topic, bounds, ranges, keys))
         });
-        let (topic, mut ranges, keys) = asked.await.map_err(external)?;
+        let (topic, bounds, mut ranges, keys) = asked.await.map_err(external)?;
         let mut plans = Vec::new();
         if let Some(Archive { table, next_offsets }) = archive {
             for range in &mut ranges {
@@ -145,6 +177,8 @@ impl TopicTable {
         let broker = self.shared.broker.clone();
         let columns = declared.columns.clone();
         let meter = lock(&self.shared.query).meter.clone();
+        let has_retention = configs.get("cleanup.policy").map_or(!is_view, |policy| policy.contains("delete"));
+        let lacks_rows = columns.key().is_some() && has_retention && bounds.values().any(|(start, _)| *start > 0);
         let order = Order {
             broker,
             topic,
@@ -152,6 +186,7 @@ impl TopicTable {
             projection,
             ranges,
             keys,
+            history: lacks_rows.then(|| (self.shared.history.clone(), bounds)),
             budget: self.shared.budget.clone(),
             limit,
             meter,
@@ -167,21 +202,13 @@ fn ranges(
     client: &mut Client,
     relation: &Relation,
     filters: &[Expr],
-) -> Result<(kafka_client::topics::Topic, Vec<Range>), Failure> {
+) -> Result<(kafka_client::topics::Topic, Bounds, Vec<Range>), Failure> {
     // A prepared statement can outlive the partitions, and even the topic, that it was planned for.
     let topic = client.topic(&relation.topic.name).map_err(failure_of)?;
     let fixed = lock(&shared.query).bounds.get(&topic.id).cloned();
     let bounds = fixed.map_or_else(|| client.bounds(&topic).map_err(failure_of), Ok)?;
     // DataFusion plans the scans of one query at the same time, and the first answer must hold for all of them.
     let bounds = lock(&shared.query).bounds.entry(topic.id).or_insert(bounds).clone();
-    let has_retention = relation.configs.get("cleanup.policy").map_or(!relation.is_view, |it| it.contains("delete"));
-    if relation.declared.columns.key().is_some() && has_retention && bounds.values().any(|(start, _)| *start > 0) {
-        let text = format!(
-            "topic {:?} has lost its oldest records, so rows without a later change may be missing",
-            topic.name
-        );
-        lock(&shared.query).meter.notices.add(text);
-    }
     // A table's row hides the earlier records of its key, even if a filter rejects that row.
     let filters = if relation.declared.columns.key().is_some() { &[] } else { filters };
     let windows: Vec<(i32, Window)> = bounds.keys().filter_map(|at| Some((*at, window(filters, *at)?))).collect();
@@ -202,7 +229,7 @@ fn ranges(
         Range { partition: *partition, start, end }
     };
     let ranges = windows.iter().map(range).filter(|range| range.start < range.end).collect();
-    Ok((topic, ranges))
+    Ok((topic, bounds, ranges))
 }
 
 impl TableProvider for TopicTable {

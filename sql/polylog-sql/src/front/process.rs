@@ -74,7 +74,7 @@ impl Child {
         // A sandbox opens only folders that exist, and a session may outlast the creation of the first table.
         // A mere query must not create the data directory of a broker that has none.
         if let Some(folder) = start.tables_folder().filter(|_| worker.is_local)
-            && (is_job || folder.ancestors().nth(2).is_some_and(Path::exists))
+            && (start.writes_tables() || folder.ancestors().nth(2).is_some_and(Path::exists))
             && let Err(error) = tables::make_directory(folder)
         {
             tracing::warn!(folder = %folder.display(), %error, "a {label} starts without the folder of its tables");

@@ -2,33 +2,30 @@
 //! One topic that a job reads: its positions, its decoder, and the idleness of its partitions.
 //!
 //! Invariant: the job has seen every record before the positions, or the errors topic holds that record.
-//! The job stops if retention has removed a record that the job has not read.
+//! The job stops if retention has removed a record that the job has not read, and no Iceberg table has that record.
 
 use super::hops::CopyCounts;
 use super::output::{Output, Rejection, quoted};
 use super::plan::PlannedInput;
 use super::reader::Observer;
+use super::source::{Chunk, FETCH_BYTES, IfGone, Source};
 use super::state::Position;
 use super::{now_ms, stopped};
 use continuous::{Job, Read, Reject, Version};
 use datafusion::arrow::array::BooleanArray;
 use datafusion::arrow::compute::filter_record_batch;
-use kafka_client::fetcher::{Fetched, Fetcher, Visit};
+use kafka_client::fetcher::{Fetcher, OffsetReset, Visit};
 use kafka_client::topics::Topic;
 use kafka_client::{Client, ClientError};
+use spill::Budget;
 use sql_api::query::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use topics::{Broker, Decoder, LOST, failure_of};
+use topics::{Broker, Decoder, FIRST_LOAD_MS, LOST, failure_of};
 
 /// A partition is idle after this long at its end.
 pub const IDLE: Duration = Duration::from_secs(10);
-/// One fetch of a partition. Small fetches keep the partitions' event times close together.
-const FETCH_BYTES: usize = 1 << 20;
-/// The default of `delete.retention.ms`, for an owner who may not see the topic's settings.
-const TOMBSTONE_RETENTION_MS: i64 = 86_400_000;
-/// A quiet job commits this often that it is still at the end of its table. The first load of a table gets this much
-/// time beyond `delete.retention.ms`, or no job could ever read a topic that keeps its tombstones for milliseconds.
+/// A quiet job commits this often that it is still at the end of its table.
 const HOUR_MS: i64 = 3_600_000;
 
 pub struct Input {
@@ -37,7 +34,7 @@ pub struct Input {
     pub is_lookup: bool,
     pub topic: Topic,
     advances_when_idle: bool,
-    fetcher: Fetcher,
+    source: Source,
     decoder: Decoder,
     pending: Pending,
     /// `None` if the topic holds events.
@@ -96,41 +93,44 @@ impl Input {
         client: &mut Client,
         (planned, read): (&PlannedInput, &Read),
         saved: Option<&Position>,
+        budget: &Budget,
     ) -> Result<Input, Failure> {
         let topic = client.topic(&planned.topic).map_err(failure_of)?;
         let tombstones = planned.declared.columns.key().map(|_| {
-            let configs = client.topic_configs(&topic.name).unwrap_or_default();
-            let retention_ms =
-                configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(TOMBSTONE_RETENTION_MS);
-            let saved_at_ms =
-                saved.filter(|_| !read.is_lookup).and_then(|saved| saved.caught_up_at_ms).unwrap_or(now_ms() + HOUR_MS);
+            let retention_ms = topics::tombstone_retention_ms(client, &topic.name);
+            let saved_at_ms = saved
+                .filter(|_| !read.is_lookup)
+                .and_then(|saved| saved.caught_up_at_ms)
+                .unwrap_or(now_ms() + FIRST_LOAD_MS);
             Tombstones { retention_ms, caught_up_at_ms: saved_at_ms, saved_at_ms, has_read: true }
         });
         let saved = match saved {
-            Some(saved) if saved.topic_id == topic.id => Some(&saved.next_offsets),
+            Some(saved) if saved.topic_id == topic.id => Some(saved),
             Some(_) if !read.is_lookup => return Err(recreated(&topic.name)),
             _ => None,
         };
-        let start = |(partition, (first, end)): (i32, (i64, i64))| match saved {
-            _ if read.is_lookup => (partition, first),
-            Some(saved) => (partition, saved.get(&partition).copied().unwrap_or(0)),
-            None if planned.topic_id != topic.id => (partition, first),
-            None => {
-                (partition, planned.start_offsets.get(&partition).map_or(first, |start| (*start).clamp(first, end)))
+        let mut source = Source::new(broker, &topic, planned.declared.columns.envelope, budget);
+        match saved {
+            Some(saved) if !read.is_lookup => {
+                source.complete_from.clone_from(&saved.complete_from);
+                source.seek(client, &topic, &saved.next_offsets, IfGone::Fail)?;
             }
-        };
-        let starts = client.bounds(&topic).map_err(failure_of)?.into_iter().map(start);
+            None if !read.is_lookup && planned.topic_id == topic.id => {
+                source.seek(client, &topic, &planned.start_offsets, IfGone::Skip)?;
+            }
+            _ => source.seek(client, &topic, &BTreeMap::new(), IfGone::Skip)?,
+        }
         Ok(Input {
             number: read.input,
             is_lookup: read.is_lookup,
             advances_when_idle: planned.declared.event_time.advances_when_idle,
-            fetcher: fetcher(&topic, starts),
+            source,
             decoder: Decoder::new(broker, &planned.declared.columns, &read.projection),
             pending: Pending::default(),
             tombstones,
             busy_at: topic.indexes().into_iter().map(|partition| (partition, Instant::now())).collect(),
             advanced_to: Instant::now(),
-            checked_offsets: saved.filter(|_| read.is_lookup).cloned().unwrap_or_default(),
+            checked_offsets: saved.filter(|_| read.is_lookup).map(|it| it.next_offsets.clone()).unwrap_or_default(),
             topic,
         })
     }
@@ -138,7 +138,8 @@ impl Input {
     pub fn position(&self) -> Position {
         Position {
             topic_id: self.topic.id,
-            next_offsets: self.fetcher.positions(),
+            next_offsets: self.source.positions(),
+            complete_from: self.source.complete_from.clone(),
             caught_up_at_ms: self.tombstones.as_ref().map(|it| it.saved_at_ms),
         }
     }
@@ -158,9 +159,11 @@ impl Input {
         true
     }
 
-    /// The guesses and cuts of the decoder.
+    /// The guesses and cuts of the decoder, and the gaps of the history.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        self.decoder.remarks().map(|remark| format!("Topic {:?}: {remark}.", self.topic.name))
+        let gaps =
+            self.source.has_gaps.then(|| "its Iceberg table lacks records that retention has removed".to_owned());
+        self.decoder.remarks().chain(gaps).map(|remark| format!("Topic {:?}: {remark}.", self.topic.name))
     }
 
     /// The partitions that are at their end, and still hold the watermark back.
@@ -174,10 +177,10 @@ impl Input {
     /// The committed offsets that the job has not read, for each partition with such offsets.
     pub fn backlogs(&self) -> impl Iterator<Item = (i32, u64)> {
         let backlog = |(partition, next): (i32, i64)| {
-            let left = self.fetcher.end(partition).map_or(1, |end| end.stable_offset - next);
+            let left = self.source.backlog(partition, next);
             (left > 0).then_some((partition, left as u64))
         };
-        self.fetcher.positions().into_iter().filter_map(backlog)
+        self.source.positions().into_iter().filter_map(backlog)
     }
 
     /// Follows the partitions that the topic has gained.
@@ -187,9 +190,7 @@ impl Input {
             return Err(recreated(&topic.name));
         }
         if topic.partitions.len() > self.topic.partitions.len() {
-            let known = self.fetcher.positions();
-            self.fetcher =
-                fetcher(&topic, topic.indexes().into_iter().map(|at| (at, known.get(&at).copied().unwrap_or(0))));
+            self.source.seek(client, &topic, &self.source.positions(), self.if_gone())?;
             self.topic = topic;
         }
         job.set_partitions(self.number, self.topic.partitions.len());
@@ -201,24 +202,13 @@ impl Input {
         &mut self,
         client: &mut Client,
         wait: Duration,
-        paused: BTreeSet<i32>,
-    ) -> Result<Vec<Fetched>, Failure> {
-        let mut reset = None;
-        self.fetcher.set_paused(paused);
-        let fetched = self.fetcher.poll(client, wait, &mut |jump| reset = Some(jump)).map_err(failure_of)?;
-        match reset.filter(|_| !self.is_lookup) {
-            None => Ok(fetched),
-            Some(jump) => {
-                let topic = jump.topic;
-                let partition = jump.partition;
-                let offset = jump.from_offset;
-                let message = format!(
-                    "The job needs offset {offset} of {topic}-{partition}, which the topic no longer has. \
-                     A replay of the job starts again at the oldest record."
-                );
-                Err(Failure::new("22000", message))
-            }
-        }
+        paused: &BTreeSet<i32>,
+    ) -> Result<Vec<Chunk>, Failure> {
+        self.source.fetch(client, &self.topic, wait, paused, self.if_gone())
+    }
+
+    fn if_gone(&self) -> IfGone {
+        if self.is_lookup { IfGone::Skip } else { IfGone::Fail }
     }
 
     /// Reads up to the ends that the last fetch saw. Newer records wait, so a busy topic cannot hold the job forever.
@@ -230,9 +220,9 @@ impl Input {
     ) -> Result<(), Failure> {
         let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
         loop {
-            let positions = self.fetcher.positions();
+            let positions = self.source.positions();
             for partition in positions.keys() {
-                if let Some(end) = self.fetcher.end(*partition) {
+                if let Some(end) = self.source.end(*partition) {
                     ends.entry(*partition).or_insert(end.stable_offset);
                 }
             }
@@ -240,18 +230,18 @@ impl Input {
             if !self.backlogs().any(|(at, _)| ends.get(&at).is_none_or(|end| positions[&at] < *end)) {
                 return Ok(());
             }
-            for fetched in self.fetch(client, Duration::from_millis(100), BTreeSet::new())? {
+            for fetched in self.fetch(client, Duration::from_millis(100), &BTreeSet::new())? {
                 self.feed(&fetched, job, observer)?;
             }
         }
     }
 
     /// Gives one partition's fetched records to the job.
-    pub fn feed(&mut self, fetched: &Fetched, job: &mut Job, observer: &mut impl Observer) -> Result<(), Failure> {
-        let partition = fetched.partition;
+    pub fn feed(&mut self, fetched: &Chunk, job: &mut Job, observer: &mut impl Observer) -> Result<(), Failure> {
+        let partition = fetched.partition();
         let checked_offset = self.checked_offsets.get(&partition).copied().unwrap_or(0);
-        let Input { number, is_lookup, topic, fetcher, decoder, pending, tombstones, .. } = self;
-        let walked = fetcher.walk(fetched, |offset, record| {
+        let Input { number, is_lookup, topic, source, decoder, pending, tombstones, .. } = self;
+        let walked = source.walk(fetched, |offset, record| {
             decoder.push(partition, offset, record).map_err(Broken)?;
             let is_new = offset >= checked_offset;
             let copy_counts = CopyCounts::of(record);
@@ -285,7 +275,7 @@ impl Input {
             if decoder.is_full() {
                 pending.push_to(job, *number, partition, decoder).map_err(Broken)?;
             }
-            Ok(Visit::Taken)
+            Ok(())
         });
         walked.map_err(|Broken(failure)| failure)?;
         if !decoder.is_empty() {
@@ -293,7 +283,7 @@ impl Input {
         }
         if let Some(tombstones) = tombstones {
             tombstones.has_read = true;
-            if fetcher.take_gap() && now_ms() - tombstones.caught_up_at_ms > tombstones.retention_ms {
+            if source.take_gap() && now_ms() - tombstones.caught_up_at_ms > tombstones.retention_ms {
                 let message = format!(
                     "The job was behind {:?} for longer than its delete.retention.ms, and compaction may have removed \
                      deletions that the job has not read. A replay of the job reads the table again.",
@@ -319,10 +309,10 @@ impl Input {
     pub fn mark_idle(&mut self, job: &mut Job) -> bool {
         let now = Instant::now();
         let mut are_all_idle = true;
-        for (partition, next) in self.fetcher.positions() {
+        for (partition, next) in self.source.positions() {
             let busy_at = self.busy_at.entry(partition).or_insert(now);
             // An open transaction may yet bring old records, so its partition is not idle.
-            if self.fetcher.end(partition).is_none_or(|end| next < end.high_watermark) {
+            if self.source.end(partition).is_none_or(|end| next < end.high_watermark) {
                 *busy_at = now;
             }
             let is_idle = now - *busy_at >= IDLE;
@@ -362,26 +352,22 @@ impl Input {
         while let Some(first) = left.keys().next().copied() {
             let mut again = Fetcher::new(self.topic.clone(), [first]);
             again.set_partition_bytes(FETCH_BYTES / 8);
-            for fetched in again.poll(client, Duration::ZERO, &mut |_| {}).map_err(failure_of)? {
+            let mut gone_before = first.1 + 1;
+            let mut on_reset = |reset: OffsetReset| gone_before = gone_before.max(reset.to_offset);
+            for fetched in again.poll(client, Duration::ZERO, &mut on_reset).map_err(failure_of)? {
                 let walked = again.walk(&fetched, |offset, record| match left.remove_entry(&(first.0, offset)) {
                     Some((place, reject)) => write(place, reject, Some(record)).map(|()| Visit::Taken).map_err(Broken),
                     None => Ok(Visit::Taken),
                 });
                 walked.map_err(|Broken(failure)| failure)?;
             }
-            // Retention or compaction has removed the record meanwhile.
-            if let Some(reject) = left.remove(&first) {
-                write(first, reject, None)?;
+            // Retention or compaction has removed these records from the log.
+            for (place, reject) in left.extract_if(first..(first.0, gone_before), |_, _| true) {
+                write(place, reject, None)?;
             }
         }
         Ok(())
     }
-}
-
-fn fetcher(topic: &Topic, starts: impl Iterator<Item = (i32, i64)>) -> Fetcher {
-    let mut fetcher = Fetcher::new(topic.clone(), starts);
-    fetcher.set_partition_bytes(FETCH_BYTES);
-    fetcher
 }
 
 fn recreated(topic: &str) -> Failure {

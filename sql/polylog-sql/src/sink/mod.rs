@@ -12,6 +12,7 @@ mod input;
 mod output;
 mod plan;
 mod reader;
+mod source;
 mod state;
 mod subscription;
 
@@ -105,7 +106,7 @@ impl Driver {
             state::for_each_key(keys, |key| output.forget_row(key))?;
         }
         state::for_each_key(stored.stale_keys, |key| output.forget_state(key))?;
-        let reader = Reader::open(broker, client, &recipe, job, stored.progress.as_ref())?;
+        let reader = Reader::open(broker, client, &recipe, job, stored.progress.as_ref(), budget)?;
         let key = reader.job.key_columns().map(<[usize]>::to_vec).or(Some(recipe.key).filter(|key| !key.is_empty()));
         let epoch = Duration::from_millis(recipe.epoch_ms);
         let committed = stored.progress;

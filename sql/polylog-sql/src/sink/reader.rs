@@ -6,11 +6,12 @@
 use super::hops::{CopyCounts, Origin};
 use super::input::{IDLE, Input};
 use super::output::Rejection;
+use super::source::Chunk;
 use super::state::Progress;
 use super::{Recipe, now_ms, stopped};
 use continuous::{Epoch, Job};
 use kafka_client::Client;
-use kafka_client::fetcher::Fetched;
+use spill::Budget;
 use sql_api::query::Failure;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -53,12 +54,13 @@ impl Reader {
         recipe: &Recipe,
         mut job: Job,
         progress: Option<&Progress>,
+        budget: &Budget,
     ) -> Result<Reader, Failure> {
         job.set_time(now_ms());
         let mut inputs = Vec::new();
         for read in job.reads().to_vec() {
             let saved = progress.and_then(|progress| progress.inputs.get(&read.input));
-            let mut input = Input::open(broker, &mut client, (&recipe.inputs[read.input], &read), saved)?;
+            let mut input = Input::open(broker, &mut client, (&recipe.inputs[read.input], &read), saved, budget)?;
             input.refresh(&mut client, &mut job)?;
             inputs.push(input);
         }
@@ -82,10 +84,10 @@ impl Reader {
         };
 
         let were_all_idle = std::mem::replace(are_all_idle, true);
-        let mut fetches: Vec<Vec<Fetched>> = Vec::new();
+        let mut fetches: Vec<Vec<Chunk>> = Vec::new();
         for input in inputs.iter_mut().filter(|input| !input.is_lookup) {
             let paused = paused.iter().filter(|(number, _)| *number == input.number).map(|(_, at)| *at).collect();
-            fetches.push(input.fetch(client, wait, paused)?);
+            fetches.push(input.fetch(client, wait, &paused)?);
             // The ends are fresh now, and every partition with new records wakes before any push.
             *are_all_idle &= input.mark_idle(job);
         }
@@ -95,7 +97,7 @@ impl Reader {
         }
         job.set_time(now_ms());
         for input in inputs.iter_mut().filter(|input| input.is_lookup) {
-            for fetched in input.fetch(client, Duration::ZERO, BTreeSet::new())? {
+            for fetched in input.fetch(client, Duration::ZERO, &BTreeSet::new())? {
                 input.feed(&fetched, job, observer)?;
             }
             input.catch_up(client, job, observer)?;

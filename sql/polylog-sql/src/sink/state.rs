@@ -43,6 +43,9 @@ pub struct Position {
     pub next_offsets: BTreeMap<i32, i64>,
     /// For a table: the time from which `delete.retention.ms` protects the tombstones that the job has not read.
     pub caught_up_at_ms: Option<i64>,
+    /// Before these offsets, the topic's Iceberg table already lacked records at the job's first start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub complete_from: BTreeMap<i32, i64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -32,6 +32,7 @@ const REPORTED_MAX: u64 = 10;
 pub struct Subscription {
     pub recipe: Recipe,
     pub job: Job,
+    pub budget: spill::Budget,
     /// The subscription ends after this many rows.
     pub limit: Option<usize>,
 }
@@ -71,10 +72,10 @@ impl Subscription {
         batches: &Sender<Result<RecordBatch, DataFusionError>>,
     ) -> Result<(), Failure> {
         let schema = self.schema();
-        let Subscription { recipe, job, limit } = self;
+        let Subscription { recipe, job, budget, limit } = self;
         let mut rows_left = limit.unwrap_or(usize::MAX);
         let mut rejects = Rejects { notices, fails: recipe.fails_on_error, count: 0 };
-        let mut reader = Reader::open(broker, broker.kafka()?, &recipe, job, None)?;
+        let mut reader = Reader::open(broker, broker.kafka()?, &recipe, job, None, &budget)?;
         while rows_left > 0 {
             let began = Instant::now();
             while began.elapsed() < EPOCH && reader.job.pending_bytes() < PENDING_BYTES_MAX {

@@ -131,7 +131,7 @@ impl NewJob {
         let recipe = NewJob::recipe(&self.options, &relations)?;
         let recipe = Recipe { query: self.query.clone(), is_view: kind == Kind::View, ..recipe };
         let options = self.options.clone();
-        let mut recipe = catalog.ask(move |_, client| NewJob::fix_start(&options, client, recipe)).await?;
+        let mut recipe = catalog.ask(move |broker, client| NewJob::fix_start(&options, broker, client, recipe)).await?;
         let job = recipe.compile(catalog.budget()).await?;
         NewJob::explain(catalog, &self.options, &recipe, &job);
         if self.options.text("epoch").is_none() && recipe.follows_tables(&job) {
@@ -291,7 +291,12 @@ impl NewJob {
     }
 
     /// Turns the option `start` into offsets now, so that a job that starts late misses nothing.
-    pub fn fix_start(options: &Options, client: &mut Client, mut recipe: Recipe) -> Result<Recipe, Failure> {
+    pub fn fix_start(
+        options: &Options,
+        broker: &Broker,
+        client: &mut Client,
+        mut recipe: Recipe,
+    ) -> Result<Recipe, Failure> {
         let time = match options.text("start").map(str::to_lowercase).as_deref() {
             None | Some("earliest") => return Ok(recipe),
             Some("latest") => LATEST,
@@ -308,6 +313,9 @@ impl NewJob {
             };
             input.start_offsets = offsets_at(LATEST)?;
             input.start_offsets.extend(offsets_at(time)?.into_iter().filter(|(_, offset)| *offset >= 0));
+            if time != LATEST {
+                tables::Archives::new(broker.clone()).rewind(&input.topic, time, &mut input.start_offsets)?;
+            }
         }
         Ok(recipe)
     }

@@ -30,8 +30,8 @@ impl Subscribe {
         let recipe = NewJob::recipe(&options, &views::resolve(catalog, &mut query).await?)?;
         let job = recipe.compile_query(*query, catalog.budget()).await?;
         NewJob::explain(catalog, &options, &recipe, &job);
-        let recipe = catalog.ask(move |_, client| NewJob::fix_start(&options, client, recipe)).await?;
-        Ok(Subscription { recipe, job, limit })
+        let recipe = catalog.ask(move |broker, client| NewJob::fix_start(&options, broker, client, recipe)).await?;
+        Ok(Subscription { recipe, job, budget: catalog.budget().clone(), limit })
     }
 }
 

@@ -27,7 +27,8 @@ fn of_two_writers_with_the_same_records_only_one_commits() {
             threads.spawn(|| {
                 // A buffer of 4 KB takes about 25 records.
                 let step = || {
-                    let mut keeper = Keeper::open(&lake.broker, "t", &lake.location, 4096)?;
+                    let mut keeper =
+                        Keeper::open(&lake.broker, "t", &lake.location, 4096, &spill::Budget::new(u64::MAX, None))?;
                     read_all(&mut keeper);
                     if keeper.has_news() { keeper.commit().map(|()| true) } else { Ok(false) }
                 };

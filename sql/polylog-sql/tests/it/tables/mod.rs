@@ -5,6 +5,7 @@
 
 mod commits;
 mod evolution;
+mod keyed;
 mod maintenance;
 
 use crate::rig::Running;
@@ -75,7 +76,7 @@ impl Lake {
     }
 
     fn open(&self) -> Keeper {
-        Keeper::open(&self.broker, "t", &self.location, BUFFER_BYTES).unwrap()
+        Keeper::open(&self.broker, "t", &self.location, BUFFER_BYTES, &spill::Budget::new(u64::MAX, None)).unwrap()
     }
 
     fn write_to(&self, partition: i32, records: impl IntoIterator<Item = NewRecord>) {
