@@ -191,6 +191,20 @@ def latest_rows(rounds):
         until(is_current, WAIT_S, "the view's table has the latest rows")
 
 
+def compacted():
+    lake = History()
+    with lake.broker:
+        lake.node.operate("PATCH", "topics/t", {"settings": {"cleanup.policy": "compact"}})
+        lake.write((n % 10, [n % 10], {"n": n} if n < 4999 else None, FIRST_MS) for n in range(5000))
+        location = lake.enable("t")
+        token = lake.reader("analyst", "t")
+        lake.await_rows("t", 5000)
+        table = lake.pyiceberg(token=token).load_table("default.t")
+        until(lambda: table.refresh().current_snapshot().summary["total-records"] == "10", WAIT_S, "the files have each key once")
+        for reader, found in lake.every_reading("t", location, token, ["n"]):
+            equal(sorted(found), [(n,) for n in range(4990, 4999)], reader)
+
+
 def changed_key():
     lake = History()
     with lake.broker:
@@ -214,3 +228,4 @@ def cases(_programs, _absent):
     yield case("history", "windows over the history are exact through a kill", kills)
     yield case("history", "a job resumes in the table, or says why it cannot", unreachable)
     yield case("history", "a table stops when its key changes", changed_key)
+    yield case("history", "the table of a compacted topic purges superseded rows", compacted)

@@ -4,9 +4,9 @@
 //! ```text
 //! data/deletes-ID-UUID.parquet      hides rows of the one data file whose name ends with ID
 //! ```
-//! Invariant: the data files keep every record. Polylog's own readers ignore the deletes, and so see the whole history.
-//! Bounds: each delete file of a data file has over twice the rows of the next. With n rows, a data file thus has at most
-//! log2(n) + 1 delete files, and a process writes a position O(log n) times.
+//! Polylog's own readers ignore the deletes, and so see every record that the data files have.
+//! Bounds: each delete file of a data file has over twice the rows of the next. With n rows, a data file thus has at
+//! most log2(n) + 1 delete files, and a process writes a position O(log n) times.
 //! Source: Apache Iceberg's table specification, position delete files. PyIceberg reads no equality deletes.
 
 use crate::draft::{Change, Draft};
@@ -50,6 +50,11 @@ impl Deletes {
         self.index = None;
     }
 
+    /// `None` before the first draft, and for a table without a key.
+    pub fn index(&mut self) -> Option<&mut KeyIndex> {
+        self.index.as_mut()
+    }
+
     /// Gives the draft the delete files that its data files need.
     pub fn complete(&mut self, draft: &mut Draft<'_>) -> Result<()> {
         let table = draft.base;
@@ -67,7 +72,7 @@ impl Deletes {
             }
         } else {
             index.add(&self.broker, &table.folder, columns, &draft.added_parts)?;
-            index.forget(&draft.removed_ids);
+            index.forget(&draft.removed_ids)?;
         }
 
         let mut manifests = Vec::new();

@@ -3,6 +3,7 @@
 //!
 //! Must not know: how a job or a query ends.
 
+use spill::{Budget, SpillError};
 use std::fmt;
 
 pub type Result<T> = std::result::Result<T, TableError>;
@@ -27,14 +28,17 @@ impl fmt::Display for TableError {
     }
 }
 
-impl<E: std::error::Error> From<E> for TableError {
+impl<E: std::error::Error + 'static> From<E> for TableError {
     fn from(error: E) -> TableError {
-        TableError::Passing(error.to_string())
+        match (&error as &dyn std::error::Error).downcast_ref() {
+            Some(SpillError::Full { .. }) => TableError::Lasting(error.to_string()),
+            Some(SpillError::Io(_)) | None => TableError::Passing(error.to_string()),
+        }
     }
 }
 
 /// A map without a disk grows until its owner stops.
-pub fn check_memory(budget: &spill::Budget, bytes: usize) -> Result<()> {
+pub fn check_memory(budget: &Budget, bytes: usize) -> Result<()> {
     let bytes_max = budget.memory_bytes_max();
     if budget.has_disk() || bytes <= bytes_max {
         return Ok(());

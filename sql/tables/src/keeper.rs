@@ -46,6 +46,8 @@ pub struct Keeper {
     looked_at_ms: i64,
     may_tell_group: bool,
     deletes: Deletes,
+    /// At the last commit the topic had compaction without retention, so nobody reads its history from the table.
+    is_compacted: bool,
     /// Tells people that the table may read its topic otherwise than they expect.
     envelope_note: Option<String>,
 }
@@ -93,6 +95,7 @@ impl Keeper {
             looked_at_ms: 0,
             may_tell_group: true,
             deletes,
+            is_compacted: false,
             envelope_note: None,
         };
         keeper.look()?;
@@ -201,13 +204,21 @@ impl Keeper {
         Ok(())
     }
 
-    /// Merges small files and manifests. Returns whether the table changed. Needs the memory of an empty buffer.
+    /// Purges and merges files. Returns whether the table changed. Needs the memory of an empty buffer.
     pub fn merge(&mut self, reach: Reach) -> Result<bool> {
-        let Some(table) = maintenance::merge(&self.table, reach, self.buffer_bytes_max, &mut self.deletes)? else {
-            return Ok(false);
-        };
-        self.table = table;
-        Ok(true)
+        let version = self.table.version;
+        let bytes_max = self.buffer_bytes_max;
+        if self.is_compacted
+            && let Some(table) = maintenance::purge(&self.broker, &self.table, reach, bytes_max, &mut self.deletes)?
+        {
+            let Position { bad_records, purged_records, .. } = table.position()?;
+            self.position = Position { bad_records, purged_records, ..self.position.clone() };
+            self.table = table;
+        }
+        if let Some(table) = maintenance::merge(&self.table, reach, bytes_max, &mut self.deletes)? {
+            self.table = table;
+        }
+        Ok(self.table.version > version)
     }
 
     /// Deletes the files that no version of the day before `now` needs.
@@ -222,7 +233,7 @@ impl Keeper {
     }
 
     pub fn status(&self) -> Status {
-        let rows = self.table.total(TOTAL_RECORDS);
+        let rows = self.table.total(TOTAL_RECORDS) + self.position.purged_records;
         let missed = self.position.missed_offsets;
         let note = (missed > 0).then(|| format!("the table lacks {missed} offsets, which the topic no longer had"));
         Status {
@@ -246,6 +257,7 @@ impl Keeper {
         let mut relation =
             |envelope| topics::topic_relation(&self.broker, &mut self.client, &self.topic.name, envelope);
         let mut found = relation(None)?;
+        self.is_compacted = is_compacted(&found.configs);
         let mut columns = found.declared.columns;
         self.envelope_note = found.notices.pop().filter(|_| columns.envelope == Envelope::Append);
         if self.table.total(TOTAL_RECORDS) == 0 {
@@ -318,9 +330,7 @@ impl Keeper {
         self.position.complete_from.extend(resets.iter().map(|reset| (reset.partition, reset.to_offset)));
         // A new table begins wherever the topic begins, and compaction removes only superseded records.
         let is_new = self.position.next_offsets.is_empty() && resets.iter().all(|reset| reset.from_offset == 0);
-        let is_compacted =
-            |configs: BTreeMap<String, String>| configs.get("cleanup.policy").is_some_and(|it| it == "compact");
-        if is_new || self.client.topic_configs(&self.topic.name).is_ok_and(is_compacted) {
+        if is_new || self.client.topic_configs(&self.topic.name).is_ok_and(|configs| is_compacted(&configs)) {
             return Ok(());
         }
         let missed: i64 = resets.iter().map(|reset| reset.to_offset - reset.from_offset).sum();
@@ -348,6 +358,10 @@ impl Keeper {
             tracing::debug!(topic = name, ?outcome, "the table's offsets reach no consumer group");
         }
     }
+}
+
+fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
+    configs.get("cleanup.policy").is_some_and(|policy| policy == "compact")
 }
 
 fn is_full(records: &Records, bytes_max: u64) -> bool {

@@ -4,7 +4,7 @@
 //! Invariant: the index follows from the data files alone, so each process builds its own and stores nothing.
 //! Must not know: manifests, or the format of a delete file.
 
-use crate::error::{Result, check_memory};
+use crate::error::{Result, TableError, check_memory};
 use crate::folder::Folder;
 use crate::parts::{self, Part};
 use crate::records::{self, RAW_COLUMNS};
@@ -14,7 +14,7 @@ use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::row::{RowConverter, SortField};
 use datafusion::arrow::util::bit_iterator::BitIndexIterator;
 use datafusion::arrow::util::bit_util::set_bit;
-use spill::{Budget, SpillMap};
+use spill::{Budget, Key, SpillMap};
 use std::collections::{BTreeMap, HashSet};
 use topics::{Broker, Columns, Decoder, Envelope};
 
@@ -28,10 +28,20 @@ pub struct KeyIndex {
     budget: Budget,
     /// For each key, its last [`Entry`] in each partition. The latest entry comes first.
     entries: SpillMap,
-    /// Bitmaps of the rows that no delete file hides yet, by file and block.
-    hidden: SpillMap,
-    files: BTreeMap<u32, Part>,
+    /// The rows that no delete file hides yet.
+    hidden: RowSet,
+    /// The rows whose key has a later record in the same partition, and which no reader of the latest rows needs.
+    superseded: RowSet,
+    /// Each file with its number of rows.
+    files: BTreeMap<u32, (Part, u32)>,
     next_file: u32,
+}
+
+struct RowSet {
+    /// By file and block.
+    bitmaps: SpillMap,
+    /// By file.
+    counts: BTreeMap<u32, u32>,
 }
 
 /// One record, and its place in the table.
@@ -50,7 +60,8 @@ impl KeyIndex {
             key: key_of(columns)?,
             budget: budget.clone(),
             entries: SpillMap::new(budget),
-            hidden: SpillMap::new(budget),
+            hidden: RowSet::new(budget),
+            superseded: RowSet::new(budget),
             files: BTreeMap::new(),
             next_file: 0,
         })
@@ -69,7 +80,6 @@ impl KeyIndex {
         for part in parts {
             let file = self.next_file;
             self.next_file += 1;
-            self.files.insert(file, part.clone());
             let mut row = 0;
             for batch in parts::batches(folder, &part.name, &RAW_COLUMNS)? {
                 let mut changes = Vec::new();
@@ -82,42 +92,55 @@ impl KeyIndex {
                 for (key, (version, offset)) in keys.iter().zip(changes) {
                     match version {
                         Some(version) => self.insert(key.data(), Entry { version, offset, file, row })?,
-                        None => self.hide(file, row)?,
+                        None => self.hidden.insert(file, row)?,
                     }
                     row += 1;
                 }
-                check_memory(&self.budget, self.entries.bytes() + self.hidden.bytes())?;
+                check_memory(
+                    &self.budget,
+                    self.entries.bytes() + self.hidden.bitmaps.bytes() + self.superseded.bitmaps.bytes(),
+                )?;
             }
+            self.files.insert(file, (part.clone(), row));
         }
         Ok(())
     }
 
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
-        self.files.values()
+        self.files.values().map(|(part, _)| part)
     }
 
-    /// Forgets files whose records have all moved. The names are those of [`Part::id`].
-    pub fn forget(&mut self, ids: &HashSet<String>) {
-        self.files.retain(|_, part| !ids.contains(part.id()));
+    /// Forgets files whose needed records have moved. The names are those of [`Part::id`].
+    pub fn forget(&mut self, ids: &HashSet<String>) -> Result<()> {
+        for (file, _) in self.files.extract_if(.., |_, (part, _)| ids.contains(part.id())) {
+            self.hidden.take(file)?;
+            self.superseded.take(file)?;
+        }
+        Ok(())
     }
 
     /// Passes each file with its rows that were hidden since the last call.
     pub fn take_hidden(&mut self, mut visit: impl FnMut(&Part, Vec<i64>) -> Result<()>) -> Result<()> {
-        for (file, part) in &self.files {
-            let mut rows = Vec::new();
-            let prefix = file.to_be_bytes();
-            self.hidden.scan(&prefix, |key, bits| {
-                let Some(&[a, b, c, d]) = key.strip_prefix(&prefix) else { return false };
-                let first = i64::from(u32::from_be_bytes([a, b, c, d]) * BLOCK_ROWS);
-                rows.extend(BitIndexIterator::new(bits, 0, BLOCK_ROWS as usize).map(|bit| first + bit as i64));
-                true
-            })?;
-            if !rows.is_empty() {
-                visit(part, rows)?;
+        while let Some(&file) = self.hidden.counts.keys().next() {
+            visit(&self.file(file)?.0.clone(), self.hidden.take(file)?)?;
+        }
+        Ok(())
+    }
+
+    /// A file of which over half and at least `rows_min` rows are superseded, with those rows. The caller removes it.
+    pub fn take_superseded(&mut self, rows_min: u32) -> Result<Option<(Part, Vec<i64>)>> {
+        for (&file, &count) in &self.superseded.counts {
+            let (part, row_count) = self.file(file)?;
+            if count >= rows_min && count > row_count / 2 {
+                return Ok(Some((part.clone(), self.superseded.take(file)?)));
             }
         }
-        self.hidden.clear();
-        Ok(())
+        Ok(None)
+    }
+
+    /// An entry stays behind in a merged file if newer columns give its record another key. A restart mends that.
+    fn file(&self, file: u32) -> Result<&(Part, u32)> {
+        self.files.get(&file).ok_or_else(|| TableError::Passing("the table's keys must be read again".to_owned()))
     }
 
     fn insert(&mut self, key: &[u8], new: Entry) -> Result<()> {
@@ -125,29 +148,59 @@ impl KeyIndex {
         let mut entries: Vec<Entry> = stored.as_chunks().0.iter().map(Entry::parse).collect();
         let latest = entries.first().copied();
         let own = entries.iter().position(|entry| entry.version.partition == new.version.partition);
-        let is_latest = match own.map(|at| entries.remove(at).offset) {
-            // Files divide the records by day, so a partition's records can come out of order.
-            Some(known) if known > new.offset => return self.hide(new.file, new.row),
-            Some(known) if known == new.offset => own == Some(0),
+        let known = own.map(|at| entries.remove(at));
+        // Files divide the records by day, so a partition's records can come out of order.
+        if let Some(earlier) = known.map(|known| if known.offset > new.offset { new } else { known }) {
+            self.superseded.insert(earlier.file, earlier.row)?;
+        }
+        let is_latest = match known {
+            Some(known) if known.offset > new.offset => return self.hidden.insert(new.file, new.row),
+            Some(known) if known.offset == new.offset => own == Some(0),
             _ => latest.is_none_or(|latest| new.version.supersedes(latest.version)),
         };
         if let Some(replaced) = latest.filter(|latest| is_latest && !latest.version.is_deletion) {
-            self.hide(replaced.file, replaced.row)?;
+            self.hidden.insert(replaced.file, replaced.row)?;
         }
         if !is_latest || new.version.is_deletion {
-            self.hide(new.file, new.row)?;
+            self.hidden.insert(new.file, new.row)?;
         }
         entries.insert(if is_latest { 0 } else { entries.len() }, new);
         self.entries.insert(key, entries.iter().flat_map(Entry::bytes).collect())?;
         Ok(())
     }
+}
 
-    fn hide(&mut self, file: u32, row: u32) -> Result<()> {
+impl RowSet {
+    fn new(budget: &Budget) -> RowSet {
+        RowSet { bitmaps: SpillMap::new(budget), counts: BTreeMap::new() }
+    }
+
+    fn insert(&mut self, file: u32, row: u32) -> Result<()> {
         let key = [file, row / BLOCK_ROWS].map(u32::to_be_bytes).concat();
-        let mut bits = self.hidden.get(&key)?.map_or_else(|| vec![0; BLOCK_ROWS as usize / 8], |bits| bits.to_vec());
+        let mut bits = self.bitmaps.get(&key)?.map_or_else(|| vec![0; BLOCK_ROWS as usize / 8], |bits| bits.to_vec());
         set_bit(&mut bits, (row % BLOCK_ROWS) as usize);
-        self.hidden.insert(&key, bits.into())?;
+        self.bitmaps.insert(&key, bits.into())?;
+        *self.counts.entry(file).or_default() += 1;
         Ok(())
+    }
+
+    /// Removes the rows of one file, and returns them in ascending order.
+    fn take(&mut self, file: u32) -> Result<Vec<i64>> {
+        self.counts.remove(&file);
+        let prefix = file.to_be_bytes();
+        let mut cursor = Key::from_slice(&prefix);
+        let mut rows = Vec::new();
+        loop {
+            let page = self.bitmaps.page(&mut cursor, |key| key.starts_with(&prefix))?;
+            if page.is_empty() {
+                return Ok(rows);
+            }
+            for (key, bits) in page {
+                let first = i64::from((&key[prefix.len()..]).get_u32() * BLOCK_ROWS);
+                rows.extend(BitIndexIterator::new(&bits, 0, BLOCK_ROWS as usize).map(|bit| first + bit as i64));
+                self.bitmaps.remove(&key)?;
+            }
+        }
     }
 }
 

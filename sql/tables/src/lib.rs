@@ -8,7 +8,8 @@
 //! archives: the files of a reader -> scan: DataFusion's plan, or replay: records in the order of the log
 //! ```
 //! Invariants:
-//! - A table holds each committed record below its offsets once. Put-if-absent alone decides between two writers.
+//! - A table holds each committed record below its offsets once, and purges only the superseded records of a compacted
+//!   topic. Put-if-absent alone decides between two writers.
 //! - Every row keeps its whole record, so a change of columns loses nothing.
 //!
 //! Must not know: sessions, workers, or how a body is decoded.

@@ -26,6 +26,8 @@ pub const MANIFEST_FILES_MAX: usize = 512;
 const CANDIDATES_MAX: usize = 100_000;
 /// One merge rewrites about so many buffers, because new records wait meanwhile.
 const BUFFERS_MAX: u64 = 4;
+/// Between the hourly runs, a purge waits for this many superseded rows in a file.
+const PURGED_ROWS_MIN: u32 = 1024;
 /// One sweep deletes so many files. Later sweeps take the rest.
 const DELETIONS_MAX: usize = 100_000;
 const READER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -94,12 +96,57 @@ pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64, deletes: &mut D
     draft.commit(Operation::Replace, deletes).map(Some)
 }
 
+/// Rewrites the files that are mostly superseded, without those rows. A purge thus copies fewer rows than it removes.
+/// Each key's last record stays, even a deletion: without it, an older row in another file would count again.
+pub fn purge(
+    broker: &Broker,
+    table: &Table,
+    reach: Reach,
+    buffer_bytes_max: u64,
+    deletes: &mut Deletes,
+) -> Result<Option<Table>> {
+    let Some(index) = deletes.index() else { return Ok(None) };
+    let layout = Layout::of(table)?;
+    let mut draft = Draft::new(table, &layout)?;
+    let mut replacements = BTreeMap::new();
+    let mut total_bytes = 0;
+    while total_bytes < BUFFERS_MAX * buffer_bytes_max
+        && replacements.len() < MANIFEST_FILES_MAX
+        && let Some((part, rows)) = index.take_superseded(if reach == Reach::Recent { PURGED_ROWS_MIN } else { 1 })?
+    {
+        let records = parts::read(&table.folder, &part, &rows)?;
+        total_bytes += part.record_bytes;
+        draft.position.purged_records += rows.len() as u64;
+        replacements.insert(part.name, parts::write(broker, &table.folder, &layout, records)?);
+    }
+    if replacements.is_empty() {
+        return Ok(None);
+    }
+    for manifest in std::mem::take(&mut draft.manifests) {
+        let mut change = Change::default();
+        for entry in table.entries(&manifest)? {
+            if let Some(files) = replacements.remove(&name_in("data", entry.file_path())) {
+                change.added.extend(files);
+                change.removed.push(entry);
+            } else {
+                change.kept.push(entry);
+            }
+        }
+        if change.removed.is_empty() {
+            draft.manifests.push(manifest);
+        } else {
+            draft.write_manifest(change)?;
+        }
+    }
+    draft.commit(Operation::Replace, deletes).map(Some)
+}
+
 /// Decodes every file of the draft's base again, and replaces these manifests of the draft.
 pub fn rewrite(broker: &Broker, draft: &mut Draft<'_>) -> Result<()> {
     for manifest in std::mem::take(&mut draft.manifests) {
         let mut change = Change { removed: draft.base.entries(&manifest)?, ..Change::default() };
         for entry in &change.removed {
-            let records = parts::read(&draft.base.folder, &Part::of(&entry.data_file)?)?;
+            let records = parts::read(&draft.base.folder, &Part::of(&entry.data_file)?, &[])?;
             change.added.extend(parts::write(broker, &draft.base.folder, draft.layout, records)?);
         }
         draft.write_manifest(change)?;

@@ -109,12 +109,16 @@ pub fn batches(folder: &Folder, name: &str, columns: &[&str]) -> Result<ParquetR
     Ok(reader.with_projection(chosen).build()?)
 }
 
-/// The records from which a file was made.
-pub fn read(folder: &Folder, part: &Part) -> Result<Records> {
+/// The records from which a file was made, without the rows at some ascending positions.
+pub fn read(folder: &Folder, part: &Part, left_out: &[i64]) -> Result<Records> {
+    let mut row = 0;
     let mut records = Records::default();
     for batch in batches(folder, &part.name, &RAW_COLUMNS)? {
         records::restore(&batch?, &mut |partition, offset, record| {
-            records.push(partition, offset, record);
+            if left_out.binary_search(&row).is_err() {
+                records.push(partition, offset, record);
+            }
+            row += 1;
             Ok(())
         })?;
     }

@@ -41,6 +41,8 @@ pub struct Position {
     pub complete_from: BTreeMap<i32, i64>,
     /// The job has read every tombstone that is older than this time.
     pub caught_up_at_ms: Option<i64>,
+    /// The superseded records that have left the files.
+    pub purged_records: u64,
     /// The rows with an `_error`.
     pub bad_records: u64,
 }

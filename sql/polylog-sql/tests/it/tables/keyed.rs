@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use topics::Envelope;
 
 impl Lake {
-    fn compact(&self) {
-        self.send("PATCH", "/v1/topics/t", json!({ "settings": { "cleanup.policy": "compact,delete" } }));
+    fn set_policy(&self, policy: &str) {
+        self.send("PATCH", "/v1/topics/t", json!({ "settings": { "cleanup.policy": policy } }));
     }
 
     fn small_budget(&self) -> Budget {
@@ -51,9 +51,9 @@ fn visible(keeper: &Keeper) -> Vec<String> {
 }
 
 #[test]
-fn the_latest_rows_survive_restarts_rivals_merges_rewrites_the_sweep_and_a_move() {
+fn the_latest_rows_survive_restarts_rivals_purges_merges_rewrites_the_sweep_and_a_move() {
     let mut lake = Lake::new();
-    lake.compact();
+    lake.set_policy("compact");
     let budget = lake.small_budget();
     let open = |lake: &Lake| Keeper::open(&lake.broker, "t", &lake.location, BUFFER_BYTES, &budget).unwrap();
     let mut keeper = open(&lake);
@@ -85,10 +85,13 @@ fn the_latest_rows_survive_restarts_rivals_merges_rewrites_the_sweep_and_a_move(
         assert_eq!(visible(&keeper), wanted, "round {round}");
     }
     assert!(budget.disk_bytes() > 0);
+    assert_eq!(keeper.status().records_out, 660);
+    assert!(keeper.table().total("total-records") < 330);
     let before = lake.names("data").len();
     keeper.sweep(SystemTime::now() + Duration::from_secs(25 * 3600)).unwrap();
     assert!(lake.names("data").len() < before);
     assert_eq!(visible(&keeper), wanted);
+    lake.set_policy("compact,delete");
     lake.trim();
     assert_eq!(lake.query("SELECT _key || '|' || _value FROM t ORDER BY 1"), wanted);
 
@@ -105,7 +108,7 @@ fn a_table_of_events_stays_one_when_its_topic_becomes_compacted() {
     for n in 0..2 {
         lake.write_to(0, [change(7, 0, Some(n.to_string()))]);
         catch_up(&mut keeper);
-        lake.compact();
+        lake.set_policy("compact");
     }
     assert_eq!(visible(&keeper), ["7|0", "7|1"]);
     assert!(keeper.status().note.unwrap().contains("keeps its envelope 'append'"));
@@ -123,7 +126,7 @@ fn a_table_that_may_have_missed_a_tombstone_stops() {
     catch_up(&mut lake.open());
     lake.write_to(0, [change(7, 0, None)]);
     lake.trim();
-    lake.send("PATCH", "/v1/topics/t", json!({ "settings": { "cleanup.policy": "compact" } }));
+    lake.set_policy("compact");
     let outcome = lake.open().read(Duration::ZERO);
     assert!(matches!(&outcome, Err(TableError::Lasting(why)) if why.contains("delete.retention.ms")), "{outcome:?}");
 }
