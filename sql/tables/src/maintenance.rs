@@ -7,6 +7,7 @@
 //!
 //! Must not know: when maintenance runs.
 
+use crate::deletes::Deletes;
 use crate::draft::{Change, Draft};
 use crate::error::Result;
 use crate::layout::Layout;
@@ -20,11 +21,13 @@ use topics::Broker;
 /// A merge joins so many files of one size class, and so many small manifests.
 const FAN_IN: usize = 8;
 /// A manifest with half as many files is left alone until one of its files is merged.
-const MANIFEST_FILES_MAX: usize = 512;
+pub const MANIFEST_FILES_MAX: usize = 512;
 /// One merge considers so many small files. Later merges take the rest.
 const CANDIDATES_MAX: usize = 100_000;
 /// One merge rewrites about so many buffers, because new records wait meanwhile.
 const BUFFERS_MAX: u64 = 4;
+/// Between the hourly runs, a purge waits for this many superseded rows in a file.
+const PURGED_ROWS_MIN: u32 = 1024;
 /// One sweep deletes so many files. Later sweeps take the rest.
 const DELETIONS_MAX: usize = 100_000;
 const READER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -39,7 +42,7 @@ pub enum Reach {
 }
 
 /// Returns the next version, or `None` if nothing is worth merging.
-pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64) -> Result<Option<Table>> {
+pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64, deletes: &mut Deletes) -> Result<Option<Table>> {
     let layout = Layout::of(table)?;
     let mut draft = Draft::new(table, &layout)?;
     let has_many = draft.manifests.iter().filter(|manifest| is_small(manifest)).count() >= FAN_IN;
@@ -90,7 +93,52 @@ pub fn merge(table: &Table, reach: Reach, buffer_bytes_max: u64) -> Result<Optio
         }
     }
     draft.write_manifest(change)?;
-    draft.commit(Operation::Replace).map(Some)
+    draft.commit(Operation::Replace, deletes).map(Some)
+}
+
+/// Rewrites the files that are mostly superseded, without those rows. A purge thus copies fewer rows than it removes.
+/// Each key's last record stays, even a deletion: without it, an older row in another file would count again.
+pub fn purge(
+    broker: &Broker,
+    table: &Table,
+    reach: Reach,
+    buffer_bytes_max: u64,
+    deletes: &mut Deletes,
+) -> Result<Option<Table>> {
+    let Some(index) = deletes.index() else { return Ok(None) };
+    let layout = Layout::of(table)?;
+    let mut draft = Draft::new(table, &layout)?;
+    let mut replacements = BTreeMap::new();
+    let mut total_bytes = 0;
+    while total_bytes < BUFFERS_MAX * buffer_bytes_max
+        && replacements.len() < MANIFEST_FILES_MAX
+        && let Some((part, rows)) = index.take_superseded(if reach == Reach::Recent { PURGED_ROWS_MIN } else { 1 })?
+    {
+        let records = parts::read(&table.folder, &part, &rows)?;
+        total_bytes += part.record_bytes;
+        draft.position.purged_records += rows.len() as u64;
+        replacements.insert(part.name, parts::write(broker, &table.folder, &layout, records)?);
+    }
+    if replacements.is_empty() {
+        return Ok(None);
+    }
+    for manifest in std::mem::take(&mut draft.manifests) {
+        let mut change = Change::default();
+        for entry in table.entries(&manifest)? {
+            if let Some(files) = replacements.remove(&name_in("data", entry.file_path())) {
+                change.added.extend(files);
+                change.removed.push(entry);
+            } else {
+                change.kept.push(entry);
+            }
+        }
+        if change.removed.is_empty() {
+            draft.manifests.push(manifest);
+        } else {
+            draft.write_manifest(change)?;
+        }
+    }
+    draft.commit(Operation::Replace, deletes).map(Some)
 }
 
 /// Decodes every file of the draft's base again, and replaces these manifests of the draft.
@@ -98,7 +146,7 @@ pub fn rewrite(broker: &Broker, draft: &mut Draft<'_>) -> Result<()> {
     for manifest in std::mem::take(&mut draft.manifests) {
         let mut change = Change { removed: draft.base.entries(&manifest)?, ..Change::default() };
         for entry in &change.removed {
-            let records = parts::read(&draft.base.folder, &Part::of(&entry.data_file)?)?;
+            let records = parts::read(&draft.base.folder, &Part::of(&entry.data_file)?, &[])?;
             change.added.extend(parts::write(broker, &draft.base.folder, draft.layout, records)?);
         }
         draft.write_manifest(change)?;
@@ -107,7 +155,7 @@ pub fn rewrite(broker: &Broker, draft: &mut Draft<'_>) -> Result<()> {
 }
 
 /// Writes the folder's present URL into the metadata, after somebody has moved or copied the folder.
-pub fn relocate(table: &Table) -> Result<Table> {
+pub fn relocate(table: &Table, deletes: &mut Deletes) -> Result<Table> {
     let layout = Layout::of(table)?;
     let mut draft = Draft::new(table, &layout)?;
     for manifest in std::mem::take(&mut draft.manifests) {
@@ -117,7 +165,7 @@ pub fn relocate(table: &Table) -> Result<Table> {
         let kept = table.entries(&manifest)?.into_iter().map(moved).collect::<Result<_>>()?;
         draft.write_manifest(Change { kept, ..Change::default() })?;
     }
-    draft.commit(Operation::Replace)
+    draft.commit(Operation::Replace, deletes)
 }
 
 /// Deletes the versions before the one that was the newest a day ago, and the older files that this version lacks.
@@ -161,7 +209,7 @@ pub fn sweep(table: &Table, now: SystemTime) -> Result<()> {
     unused.iter().try_for_each(|name| folder.delete(name))
 }
 
-fn is_small(manifest: &ManifestFile) -> bool {
+pub fn is_small(manifest: &ManifestFile) -> bool {
     let count = manifest.added_files_count.unwrap_or(0) + manifest.existing_files_count.unwrap_or(0);
     (count as usize) < MANIFEST_FILES_MAX / 2
 }
