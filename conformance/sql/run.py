@@ -12,6 +12,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import cdc
 import clients
+import dialect
 import flink
 import jobs
 import limits
@@ -28,6 +29,7 @@ from runner import read_arguments, run_or_list
 MODULES = [
     cdc,
     clients,
+    dialect,
     flink,
     jobs,
     limits,

@@ -3,6 +3,7 @@
 mod cases;
 mod continuous;
 mod decoding;
+mod dialect;
 mod rig;
 mod sandbox;
 mod tables;
