@@ -30,6 +30,7 @@ mod times;
 pub use intervals::to_intervals;
 pub use output::{date_text, time_text, to_texts};
 pub use syntax::{parse_infix, rewrite};
+pub use texts::quote_ident;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::{SessionState, SessionStateBuilder};

@@ -31,7 +31,7 @@ pub(crate) fn resolve(name: &str, operands: &[Operand]) -> Result<Option<Operand
         ("format", [_, ..]) => by_row_with_nulls(name, outputs(), Utf8, |row| {
             row.optional_text(0).map(|text| format(text, row)).transpose()
         }),
-        ("quote_ident", [_]) => by_row(name, outputs(), Utf8, |row| Ok(Some(identifier(row.text(0))))),
+        ("quote_ident", [_]) => by_row(name, outputs(), Utf8, |row| Ok(Some(quote_ident(row.text(0))))),
         ("quote_literal", [value]) => {
             by_row(name, [value.to(&Utf8)?], Utf8, |row| Ok(Some(literal(Some(row.text(0))))))
         }
@@ -81,7 +81,8 @@ pub(crate) fn resolve(name: &str, operands: &[Operand]) -> Result<Option<Operand
     }))
 }
 
-fn identifier(name: &str) -> String {
+/// A name as SQL's text, with quotes only where PostgreSQL needs them.
+pub fn quote_ident(name: &str) -> String {
     let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
         && name.chars().all(|letter| matches!(letter, 'a'..='z' | '0'..='9' | '_'))
         && !KEY_WORDS.split(' ').any(|word| word == name);
@@ -114,7 +115,7 @@ fn format(mut template: &str, row: &Row) -> Result<String> {
         let text = match (rest.chars().next(), row.optional_text(position)) {
             (Some('s'), text) => text.unwrap_or_default().to_owned(),
             (Some('L'), text) => literal(text),
-            (Some('I'), Some(name)) => identifier(name),
+            (Some('I'), Some(name)) => quote_ident(name),
             _ => return exec_err!("format() takes %s, %L, and %I for a name that is not null."),
         };
         result += &match width.trim_start_matches('-').parse::<u16>().map(usize::from) {

@@ -129,14 +129,19 @@ impl Catalog {
 
     /// Every table's name, with the kind of its declaration. The state topics of jobs stay out. Blocks.
     pub fn names(broker: &Broker, client: &mut Client) -> Result<BTreeMap<String, Option<Kind>>, Failure> {
+        Catalog::names_with(client, &Catalog::objects(broker)?)
+    }
+
+    /// Like [`Catalog::names`], for a caller that has the objects already.
+    pub fn names_with(client: &mut Client, objects: &[Object]) -> Result<BTreeMap<String, Option<Kind>>, Failure> {
         let topics = client.topics().map_err(failure_of)?;
         let mut names: BTreeMap<_, _> = topics.into_iter().map(|topic| (topic.name, None)).collect();
-        for Object { name, definition, .. } in Catalog::objects(broker)? {
+        for Object { name, definition, .. } in objects {
             if matches!(definition.kind, Kind::Sink | Kind::View) {
                 names.remove(&format!("{name}.state"));
             }
             if definition.kind != Kind::Table {
-                names.insert(name, Some(definition.kind));
+                names.insert(name.clone(), Some(definition.kind));
             }
         }
         Ok(names)

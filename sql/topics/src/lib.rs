@@ -33,7 +33,7 @@ pub use decode::{Change, Decoder, micros_of_millis, timestamp_of};
 pub use keys::EncodeKey;
 pub use names::{rename_tables, respell};
 pub use notices::Notices;
-pub use relation::{Declared, EventTime, PlainView, Relation, describe, relation, topic_relation};
+pub use relation::{Declared, EventTime, PlainView, Relation, describe, relation, stored, topic_relation};
 pub use sample::Sample;
 pub use scan::{first_key, latest_values};
 pub use table::{Archive, History};

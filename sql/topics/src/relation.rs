@@ -182,7 +182,8 @@ fn declared_relation(client: &mut Client, object: &Object, declared: Declared) -
     Ok(found)
 }
 
-fn stored(broker: &Broker, name: &str) -> Result<Option<(Object, Declared)>, Failure> {
+/// The source, sink or view with exactly this name. Blocks.
+pub fn stored(broker: &Broker, name: &str) -> Result<Option<(Object, Declared)>, Failure> {
     let object = match broker.find::<Object>(&format!("/v1/sql/objects/{}", escape(name))) {
         // No object can have this name, but a topic may.
         Err(refusal) if refusal.status == 400 => None,

@@ -17,7 +17,8 @@ pub mod types;
 use crate::link::{self, News, Start};
 use crate::sink::{Subscription, encode_key};
 use crate::statements::{self, Command, Insert, PlannedInsert, Subscribe};
-use crate::{system_tables, views};
+use crate::system_tables::SystemTables;
+use crate::views;
 use control::Control;
 use cursors::{Cursor, Declare, Fetch};
 use datafusion::arrow::array::RecordBatch;
@@ -65,6 +66,7 @@ pub struct Session {
     pub id: u64,
     pub settings: Settings,
     pub catalog: Arc<Catalog>,
+    system_tables: Arc<SystemTables>,
     context: SessionContext,
     /// The cursors go before the runtime, which waits for their threads when it is dropped.
     cursors: HashMap<String, Rc<Cursor>>,
@@ -162,11 +164,22 @@ impl Session {
         config.set_extension(catalog.clone());
         let context = SessionContext::new_with_config_rt(config, environment);
         let settings = Settings::new(&start.grant);
-        system_tables::register(&context, &start.grant, catalog.clone()).map_err(failure)?;
+        let system_tables = SystemTables::register(&context, namespace, catalog.clone()).map_err(failure)?;
         // The catalog's library replaces the planner of types and some functions, so the dialect comes last.
         continuous::register(&context);
         let id = RandomState::new().hash_one(std::process::id());
-        Ok(Session { id, settings, catalog, context, cursors: HashMap::new(), runtime, front, limits, is_busy: false })
+        Ok(Session {
+            id,
+            settings,
+            catalog,
+            system_tables,
+            context,
+            cursors: HashMap::new(),
+            runtime,
+            front,
+            limits,
+            is_busy: false,
+        })
     }
 
     /// Starts the clock of a statement. The front accepts a cancellation from now until [`Session::rest`].
@@ -309,19 +322,13 @@ impl Session {
     pub async fn plan_query(&self, mut query: ast::Statement) -> Result<(SessionState, LogicalPlan), Failure> {
         self.catalog.begin_query();
         rewrite::name_columns(&mut query);
-        let reads_system_tables = system_tables::are_read_by(&query);
-        if !reads_system_tables {
-            let relations = views::resolve(&self.catalog, &mut query).await?;
-            views::expand(&mut query, &views::tables(&relations))?;
-        }
+        let mut state = self.context.state();
+        self.checked(self.system_tables.prepare(&mut query, &self.settings, &mut state).await)?;
+        let relations = views::resolve(&self.catalog, &mut query).await?;
+        views::expand(&mut query, &views::tables(&relations))?;
         rewrite::fill_in_session(&mut query, &self.settings)?;
-        if reads_system_tables {
-            query = system_tables::rewrite(query);
-        } else {
-            query = rewrite::drop_qualifiers(query);
-            continuous::lower(&mut query).map_err(errors::failure_of_refusal)?;
-        }
-        let state = self.context.state();
+        query = rewrite::drop_qualifiers(query);
+        continuous::lower(&mut query).map_err(errors::failure_of_refusal)?;
         let plan = self.checked(state.statement_to_plan(EngineStatement::Statement(Box::new(query))).await)?;
         // A query can still hide a write, as in `SELECT ... INTO`.
         let reads_only = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);

@@ -71,12 +71,11 @@ pub fn fill_in_session(statement: &mut ast::Statement, settings: &Settings) -> R
             (Some("version"), []) => {
                 Some(format!("PostgreSQL {SERVER_VERSION} (Polylog {})", env!("CARGO_PKG_VERSION")))
             }
-            (Some("current_user" | "session_user"), []) | (Some("pg_get_userbyid"), [_]) => Some(settings.user.clone()),
-            (Some("pg_encoding_to_char"), [_]) => Some("UTF8".to_owned()),
-            (Some("obj_description" | "col_description" | "shobj_description"), _) => None,
+            (Some("current_user" | "session_user" | "user"), []) => Some(settings.user.clone()),
             // asyncpg's pool makes this call whenever the pool takes a connection back. A session holds no locks.
             (Some("pg_advisory_unlock_all"), []) => None,
-            (Some("current_setting"), [Expr::Value(name), may_be_missing @ ..]) => {
+            (Some("current_setting"), [name, may_be_missing @ ..]) => {
+                let Expr::Value(name) = without_casts(name) else { return ControlFlow::Continue(()) };
                 match name.value.clone().into_string().map(|name| settings.get(&name)) {
                     Some(Ok((_, value))) => Some(value.to_owned()),
                     Some(Err(failure)) if may_be_missing.is_empty() => return ControlFlow::Break(failure),
@@ -142,10 +141,15 @@ fn name_items(items: &mut [SelectItem], mut sorted_by: HashSet<String>) {
     }
 }
 
-fn name_of(mut expr: &Expr) -> String {
+fn without_casts(mut expr: &Expr) -> &Expr {
     while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
         expr = inner;
     }
+    expr
+}
+
+fn name_of(expr: &Expr) -> String {
+    let expr = without_casts(expr);
     let column = match expr {
         Expr::Identifier(name) => Some(name),
         Expr::CompoundIdentifier(names) => names.last(),

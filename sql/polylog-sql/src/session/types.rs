@@ -70,6 +70,23 @@ const ENTRIES: &[(Scalar, Entry)] = &[
     (Scalar::Text, entry(1043, 1015, -1, "varchar", "character varying")),
 ];
 
+/// Reads a type's name in SQL, such as `double precision` or `int[]`.
+pub fn oid_named(name: &str) -> Option<u32> {
+    let scalar = match name.trim_end_matches("[]") {
+        "int" => "integer",
+        "decimal" => "numeric",
+        "char" => "character",
+        other => other,
+    };
+    let (_, entry) = ENTRIES.iter().find(|(_, entry)| entry.name == scalar || entry.short_name == scalar)?;
+    Some(if name.ends_with("[]") { entry.array_oid } else { entry.oid })
+}
+
+pub fn name_of_oid(oid: u32) -> Option<String> {
+    let (_, entry) = ENTRIES.iter().find(|(_, entry)| entry.oid == oid || entry.array_oid == oid)?;
+    Some(format!("{}{}", entry.name, if entry.oid == oid { "" } else { "[]" }))
+}
+
 impl Scalar {
     pub fn entry(self) -> Entry {
         ENTRIES.iter().find(|(scalar, _)| *scalar == self).expect("the table has every scalar").1

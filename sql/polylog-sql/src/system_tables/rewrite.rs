@@ -1,225 +1,376 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The changes that let DataFusion run the catalog queries of `psql`, JDBC, Grafana and Python's libraries.
+//! Rewrites the constructs of catalog queries that DataFusion lacks.
 //!
-//! Owns: the shortcuts that this server's simple catalog allows. Must not know: the rows of a table.
-//! Invariant: only a query of a system table comes here, because the library's rules turn some subqueries into null.
+//! Owns: the search path, oid types, vectors, functions in `FROM`, and subqueries as values. Must not know: rows.
+//! Invariant: a rule applies to a construct and keeps its meaning. No rule looks for the statement of some client.
 
-use super::columns::TABLE_NAME;
-use crate::session::rewrite::{arguments, cast, function_name, text};
-use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator, Expr, Ident, JoinOperator, ObjectName, Query, Select, SelectItem, SetExpr, Statement,
-    TableFactor, Value, VisitMut, VisitorMut,
+use super::definitions::{DEFINITIONS, Definition};
+use super::functions::{self, OID_TYPES};
+use super::prune::Prune;
+use super::syntax::{
+    Flow, Scopes, array_query, bare, column_path, fill, fill_query, folded, item_mut, may_aggregate, parts,
 };
-use datafusion_pg_catalog::pg_catalog::PG_CATALOG_TABLES;
-use datafusion_pg_catalog::sql::PostgresCompatibilityParser;
+use crate::session::rewrite::{arguments, function_name, text};
+use datafusion::execution::SessionState;
+use datafusion::sql::sqlparser::ast::{
+    self, AccessExpr, BinaryOperator, DataType, Expr, FunctionArguments, Ident, JoinOperator, ObjectName, OrderByKind,
+    Query, Select, SelectItem, SetExpr, Statement, Subscript, TableAlias, TableAliasColumnDef, TableFactor,
+    TableWithJoins, VisitMut, VisitorMut,
+};
+use datafusion_pg_catalog::sql::rules::{RewritePgCatalogOperator, SqlStatementRewriteRule, StripCollate};
+use std::collections::HashSet;
 use std::convert::Infallible;
-use std::ops::ControlFlow;
-
-/// Topics have none of these things.
-pub const EMPTY_TABLES: [&str; 16] = [
-    "pg_attrdef",
-    "pg_auth_members",
-    "pg_authid",
-    "pg_constraint",
-    "pg_description",
-    "pg_extension",
-    "pg_index",
-    "pg_inherits",
-    "pg_matviews",
-    "pg_policy",
-    "pg_publication",
-    "pg_publication_rel",
-    "pg_rewrite",
-    "pg_statistic_ext",
-    "pg_trigger",
-    "pg_views",
-];
-
-const PG_CLASS_OID: &str = "1259";
-
-/// Replaces asyncpg's recursive query about types. The arrays of this server's scalars are all that asyncpg lacks.
-const ARRAY_TYPES: &str = "SELECT t.oid, 'pg_catalog' AS ns, t.typname AS name, t.typtype AS kind, NULL AS basetype, \
-    t.typelem AS elemtype, t.typdelim AS elemdelim, NULL AS range_subtype, NULL AS attrtypoids \
-    FROM pg_catalog.pg_type t WHERE t.typcategory = 'A' AND t.typname NOT LIKE '%vector' \
-    AND t.typelem IN (16, 17, 20, 21, 23, 25, 114, 700, 701, 1082, 1083, 1114, 1184, 1186, 1700)";
+use std::ops::ControlFlow::Continue;
 
 pub fn are_read_by(statement: &Statement) -> bool {
-    let flow = ast::visit_relations(statement, |relation| {
-        let is_system = match &parts(relation)[..] {
-            [name] => PG_CATALOG_TABLES.contains(&name.as_str()),
-            [.., schema, _] => schema == "pg_catalog" || schema == "information_schema",
-            [] => false,
-        };
-        if is_system { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
-    flow.is_break()
+    let mut names = Names::default();
+    let Continue(()) = statement.clone().visit(&mut names);
+    names.uses_catalog
 }
 
-pub fn rewrite(mut statement: Statement) -> Statement {
-    if statement.to_string().starts_with("WITH RECURSIVE typeinfo_tree") {
-        statement = continuous::parse(ARRAY_TYPES).ok().and_then(|mut parsed| parsed.pop()).unwrap_or(statement);
+/// Returns false, and changes nothing, if the statement uses no table, function or type of the catalog.
+pub fn rewrite(statement: &mut Statement, state: &SessionState) -> bool {
+    let mut names = Names::default();
+    let Continue(()) = statement.visit(&mut names);
+    if !names.uses_catalog {
+        return false;
     }
-    if let Statement::Query(query) = &mut statement {
-        answer_if_empty(query);
+    *statement = RewritePgCatalogOperator.rewrite(StripCollate.rewrite(statement.clone()));
+    if let Statement::Query(query) = statement {
+        show_oids_as_names(query);
     }
-    let ControlFlow::Continue(()) = statement.visit(&mut Shortcuts);
-    PostgresCompatibilityParser::new().rewrite(statement)
-}
-
-/// `psql` asks about policies, statistics and publications in SQL that DataFusion cannot plan. No row can match.
-fn answer_if_empty(query: &mut Query) {
-    let mut bodies = vec![&*query.body];
-    let mut first = None;
-    while let Some(body) = bodies.pop() {
-        match body {
-            SetExpr::SetOperation { left, right, .. } => bodies.extend([&**right, &**left]),
-            SetExpr::Select(select) if has_no_rows(select) => first = first.or(Some(select)),
-            _ => return,
+    let columns = DEFINITIONS.iter().flat_map(|table| &table.columns);
+    let mut vectors: HashSet<String> =
+        columns.filter(|column| column.is_vector()).map(|column| column.name.to_owned()).collect();
+    for (column, alias) in names.aliases {
+        if vectors.contains(&column) {
+            vectors.insert(alias);
         }
     }
-    let Some(mut select) = first.cloned() else { return };
-    for item in &mut select.projection {
-        let alias = match item {
-            SelectItem::ExprWithAlias { alias, .. } | SelectItem::UnnamedExpr(Expr::Identifier(alias)) => alias.clone(),
-            SelectItem::UnnamedExpr(Expr::CompoundIdentifier(names)) => names[names.len() - 1].clone(),
-            _ => return,
-        };
-        *item = SelectItem::ExprWithAlias { expr: cast(Expr::value(Value::Null), "TEXT"), alias };
-    }
-    select.from.clear();
-    select.selection = Some(Expr::value(Value::Boolean(false)));
-    select.group_by = ast::GroupByExpr::Expressions(Vec::new(), Vec::new());
-    *query.body = SetExpr::Select(select);
-    query.order_by = None;
+    let Continue(()) = statement.visit(&mut Prune { state, scopes: Scopes::default() });
+    let Continue(()) = statement.visit(&mut Constructs { state, scopes: Scopes::default(), vectors });
+    true
 }
 
-fn has_no_rows(select: &Select) -> bool {
-    // An aggregate without groups gives a row even without input. Catalog queries have no other such aggregates.
-    let aggregates = ast::visit_expressions(&select.projection, |expr| match function_name(expr).as_deref() {
-        Some("count" | "sum" | "min" | "max" | "avg" | "bool_or" | "bool_and") => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    });
-    let needs_empty_table = inner_tables(select).iter().any(|(table, _)| EMPTY_TABLES.contains(&table.as_str()));
-    // The parser bounds the depth of subqueries.
-    let needs_empty_query = inner_factors(select).into_iter().any(|factor| {
-        matches!(factor, TableFactor::Derived { subquery, .. } if subquery.body.as_select().is_some_and(has_no_rows))
-    });
-    let is_grouped = matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if !keys.is_empty());
-    (needs_empty_table || needs_empty_query) && (is_grouped || (aggregates.is_continue() && select.having.is_none()))
+/// Puts `pg_catalog` before the names of its tables, since that schema leads the search path.
+#[derive(Default)]
+struct Names {
+    uses_catalog: bool,
+    defined_by_with: HashSet<String>,
+    /// Each renamed column with its new name, from the innermost query outwards.
+    aliases: Vec<(String, String)>,
 }
 
-/// The tables and subqueries from which every row of the result takes a row.
-fn inner_factors(select: &Select) -> Vec<&TableFactor> {
-    let mut factors = Vec::new();
-    for from in &select.from {
-        factors.push(&from.relation);
-        for join in &from.joins {
-            match join.join_operator {
-                JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
-                    factors.push(&join.relation)
-                }
-                JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => {}
-                _ => return Vec::new(),
-            }
-        }
-    }
-    factors
-}
-
-/// The names and aliases of the tables among [`inner_factors`].
-fn inner_tables(select: &Select) -> Vec<(String, Ident)> {
-    let named = inner_factors(select).into_iter().filter_map(|factor| {
-        let TableFactor::Table { name, alias, .. } = factor else { return None };
-        let table = parts(name).pop()?;
-        let alias = alias.as_ref().map_or_else(|| Ident::new(&table), |alias| alias.name.clone());
-        Some((table, alias))
-    });
-    named.collect()
-}
-
-fn parts(name: &ObjectName) -> Vec<String> {
-    name.0.iter().filter_map(|part| Some(part.as_ident()?.value.to_lowercase())).collect()
-}
-
-/// SQLAlchemy asks for a column's default, identity and collation, and for a table's access method. A topic has none.
-fn asks_for_absent_property(expr: &Expr) -> bool {
-    let Expr::Case { conditions, else_result: Some(otherwise), .. } = expr else { return false };
-    let [only] = conditions.as_slice() else { return false };
-    let condition = only.condition.to_string();
-    let is_about_column = [".atthasdef", ".attidentity", ".attcollation"].iter().any(|name| condition.contains(*name));
-    let is_absent =
-        (is_about_column && matches!(only.result, Expr::Subquery(_))) || condition.contains(".amname IS NOT NULL");
-    is_absent && otherwise.to_string() == "NULL"
-}
-
-struct Shortcuts;
-
-impl VisitorMut for Shortcuts {
+impl VisitorMut for Names {
     type Break = Infallible;
 
-    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        if asks_for_absent_property(expr) {
-            *expr = Expr::value(Value::Null);
-        }
-        // psycopg looks for a type with this function. The library's cast also gives null for an unknown name.
-        if function_name(expr).as_deref() == Some("to_regtype") {
-            let name = arguments(expr).pop().cloned();
-            *expr = cast(name.unwrap_or(Expr::value(Value::Null)), "regtype");
-        }
-        // `psql` asks for sizes and storage options in its verbose lists. A topic shows neither here.
-        let is_unknown = match function_name(expr).as_deref() {
-            Some("pg_size_pretty") => true,
-            Some("array_to_string") => expr.to_string().contains(".reloptions"),
-            _ => false,
-        };
-        match expr {
-            _ if is_unknown => *expr = text(String::new()),
-            // Grafana takes the search path apart, in a way that DataFusion cannot plan.
-            Expr::InSubquery { expr: schema, subquery, negated } if subquery.to_string().contains("'\"$user\"'") => {
-                *expr = Expr::InList { expr: schema.clone(), list: vec![text("public".to_owned())], negated: *negated };
+    fn pre_visit_query(&mut self, query: &mut Query) -> Flow {
+        self.defined_by_with
+            .extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|table| folded(&table.alias.name)));
+        Continue(())
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        for item in &select.projection {
+            if let SelectItem::ExprWithAlias { expr, alias } = item
+                && let Some(column) = column_path(expr).pop()
+            {
+                self.aliases.push((column, folded(alias)));
             }
-            // JDBC names this table in a join's condition, where DataFusion allows no subquery.
-            Expr::Cast { expr: name, data_type: ast::DataType::Regclass, .. } if name.to_string() == "'pg_class'" => {
-                *expr = Expr::value(Value::Number(PG_CLASS_OID.to_owned(), false));
+        }
+        Continue(())
+    }
+
+    /// The parser knows `unnest` only without its schema.
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
+        if let TableFactor::Table { name, args: Some(given), alias, with_ordinality, .. } = factor
+            && parts(name) == ["pg_catalog", "unnest"]
+            && let [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(array))] = &given.args[..]
+        {
+            *factor = TableFactor::UNNEST {
+                alias: alias.take(),
+                array_exprs: vec![array.clone()],
+                with_offset: false,
+                with_offset_alias: None,
+                with_ordinality: *with_ordinality,
+            };
+            self.uses_catalog = true;
+        }
+        Continue(())
+    }
+
+    fn pre_visit_relation(&mut self, relation: &mut ObjectName) -> Flow {
+        match &parts(relation)[..] {
+            [name] if Definition::find("pg_catalog", name).is_some() && !self.defined_by_with.contains(name) => {
+                *relation = vec![Ident::new("pg_catalog"), Ident::new(name)].into();
+                self.uses_catalog = true;
+            }
+            [.., schema, _] => self.uses_catalog |= schema == "pg_catalog" || schema == "information_schema",
+            _ => {}
+        }
+        Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> Flow {
+        self.uses_catalog = self.uses_catalog || oid_type(expr).is_some() || functions::expand(expr).is_some();
+        Continue(())
+    }
+}
+
+struct Constructs<'a> {
+    state: &'a SessionState,
+    scopes: Scopes,
+    /// The names of the columns whose subscripts start at 0.
+    vectors: HashSet<String>,
+}
+
+impl VisitorMut for Constructs<'_> {
+    type Break = Infallible;
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        query
+            .with
+            .iter_mut()
+            .filter(|with| with.recursive)
+            .flat_map(|with| &mut with.cte_tables)
+            .for_each(name_first_term);
+        ast::visit_expressions_mut(&mut query.order_by, |expr| self.test_as_value(expr))
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
+        self.scopes.enter(select);
+        Continue(())
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        self.scopes.leave();
+        select.from.iter_mut().for_each(unnest_in_projection);
+        ast::visit_expressions_mut(&mut select.projection, |expr| self.test_as_value(expr))
+    }
+
+    /// The alias of a function with one column also names that column. A scalar function gives one row.
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
+        match factor {
+            TableFactor::UNNEST { alias: Some(alias), .. } => name_only_column(alias),
+            TableFactor::Table { name, args: Some(given), alias: Some(alias), .. } => {
+                let function = parts(name).pop().unwrap_or_default();
+                if function == "generate_series" {
+                    name_only_column(alias);
+                } else if self.state.scalar_functions().contains_key(&function)
+                    && !self.state.table_functions().contains_key(&function)
+                {
+                    name_only_column(alias);
+                    let call = call_with(&format!("\"{function}\"()"), &[], |list| list.args.clone_from(&given.args));
+                    *factor = derived(fill_query("SELECT $1", &[&call], |_| {}), alias.clone());
+                }
             }
             _ => {}
         }
-        ControlFlow::Continue(())
+        Continue(())
     }
 
-    /// Repeats a condition on `pg_class.relname` for `pg_attribute`, whose scan then describes only those topics.
-    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
-        let tables = inner_tables(select);
-        let alias_of = |wanted: &str| tables.iter().find(|(table, _)| table == wanted).map(|(_, alias)| alias);
-        let (Some(class), Some(attribute)) = (alias_of("pg_class"), alias_of("pg_attribute")) else {
-            return ControlFlow::Continue(());
-        };
-        let whole = select.to_string();
-        let name = format!("{class}.relname");
-        let joins = [format!("{attribute}.attrelid = {class}.oid"), format!("{class}.oid = {attribute}.attrelid")];
-        if let Some(filter) = &mut select.selection
-            && joins.iter().any(|join| whole.contains(join))
-        {
-            let mut conditions = vec![&*filter];
-            let mut copies = Vec::new();
-            while let Some(condition) = conditions.pop() {
-                if let Expr::BinaryOp { left, op: BinaryOperator::And, right } = condition {
-                    conditions.extend([&**left, &**right]);
-                    continue;
-                }
-                let mut copy = condition.clone();
-                if let Expr::Like { expr: left, .. } | Expr::BinaryOp { left, op: BinaryOperator::Eq, .. } = &mut copy
-                    && left.to_string() == name
-                {
-                    **left = Expr::CompoundIdentifier(vec![attribute.clone(), Ident::new(TABLE_NAME)]);
-                    copies.push(copy);
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> Flow {
+        match expr {
+            Expr::Cast { expr: value, data_type, .. }
+                if matches!(type_name(data_type).as_str(), "text" | "varchar" | "name" | "\"char\"") =>
+            {
+                *data_type = DataType::Text;
+                show_as_name(value);
+            }
+            // A column of the type `regproc` holds names, but compares as an oid.
+            Expr::BinaryOp { left, op: BinaryOperator::Eq | BinaryOperator::NotEq, right }
+                if [&*left, &*right]
+                    .iter()
+                    .filter_map(|side| self.scopes.column(side))
+                    .any(|(_, column)| column.type_name == "regproc") =>
+            {
+                **left = functions::oid_of("regproc", left);
+                **right = functions::oid_of("regproc", right);
+            }
+            Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right } => {
+                show_as_name(left);
+                show_as_name(right);
+            }
+            Expr::CompoundFieldAccess { root, access_chain } => {
+                let mut array = &**root;
+                for access in access_chain {
+                    match access {
+                        // DataFusion reads the field in `(record).field` only from a text.
+                        AccessExpr::Dot(name @ Expr::Identifier(_)) if matches!(**root, Expr::Nested(_)) => {
+                            *name = text(column_path(name).concat())
+                        }
+                        AccessExpr::Dot(name) => array = name,
+                        AccessExpr::Subscript(Subscript::Index { index }) if self.is_vector(array) => {
+                            *index = fill("$1 + 1", &[index])
+                        }
+                        AccessExpr::Subscript(_) => {}
+                    }
                 }
             }
-            for copy in copies {
-                *filter =
-                    Expr::BinaryOp { left: Box::new(filter.clone()), op: BinaryOperator::And, right: Box::new(copy) };
+            _ => {}
+        }
+        Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> Flow {
+        if let Some(replacement) = functions::expand(expr).or_else(|| self.replacement(expr)) {
+            *expr = replacement;
+        }
+        Continue(())
+    }
+}
+
+impl Constructs<'_> {
+    fn replacement(&self, expr: &Expr) -> Option<Expr> {
+        if let Some(query) = array_query(expr) {
+            return self.collect(query);
+        }
+        match expr {
+            Expr::Cast { expr: value, .. } => Some(functions::oid_of(oid_type(expr)?, value)),
+            // DataFusion plans a correlated subquery only if an aggregate reduces it to one row.
+            Expr::Subquery(query) => self.aggregate(query, |value| {
+                Some(fill("CASE WHEN catalog_lookup('single', count(*)::text) = '1' THEN max($1) END", &[value?]))
+            }),
+            _ => {
+                let [array, dimension] = arguments(expr)[..] else { return None };
+                let template = match (function_name(expr)?.as_str(), self.is_vector(array)) {
+                    ("generate_subscripts", true) => "unnest(range(0, array_length($1, $2)::bigint))",
+                    ("generate_subscripts", false) => "unnest(generate_series(1, array_length($1, $2)::bigint))",
+                    ("array_lower" | "array_upper", true) => "($3 - 1)",
+                    _ => return None,
+                };
+                Some(fill(template, &[array, dimension, expr]))
             }
         }
-        ControlFlow::Continue(())
     }
+
+    fn is_vector(&self, array: &Expr) -> bool {
+        column_path(array).last().is_some_and(|name| self.vectors.contains(name))
+    }
+
+    /// DataFusion plans `IN (SELECT …)` and `EXISTS` only in a filter.
+    fn test_as_value(&self, expr: &mut Expr) -> Flow {
+        let (test, is_negated) = match &*expr {
+            Expr::Exists { subquery, negated } => {
+                let count = self.aggregate(subquery, |_| Some(fill("count(*)", &[])));
+                (count.map(|count| fill("$1 > 0", &[&count])), *negated)
+            }
+            Expr::InSubquery { expr: value, subquery, negated } => {
+                let template = "CASE WHEN cardinality($2) = 0 THEN false WHEN array_has($2, $1) THEN true \
+                    WHEN $1 IS NOT NULL AND cardinality(array_compact($2)) = cardinality($2) THEN false END";
+                (self.collect(subquery).map(|items| fill(template, &[value, &items])), *negated)
+            }
+            _ => return Continue(()),
+        };
+        if let Some(test) = test {
+            *expr = if is_negated { fill("NOT $1", &[&test]) } else { test };
+        }
+        Continue(())
+    }
+
+    /// The rows of a query as an array.
+    fn collect(&self, query: &Query) -> Option<Expr> {
+        let items = self.aggregate(query, |value| {
+            let value = value?;
+            Some(call_with("array_agg($1)", &[value], |list| {
+                if let Some(OrderByKind::Expressions(mut keys)) = query.order_by.clone().map(|order| order.kind) {
+                    // A position can only mean the one column.
+                    keys.iter_mut()
+                        .filter(|key| matches!(key.expr, Expr::Value(_)))
+                        .for_each(|key| key.expr = value.clone());
+                    list.clauses.push(ast::FunctionArgumentClause::OrderBy(keys));
+                }
+            }))
+        })?;
+        Some(fill("coalesce($1, ARRAY[])", &[&items]))
+    }
+
+    /// Turns a plain `SELECT` into a subquery for one value. `reduce` gets the column, if there is exactly one.
+    fn aggregate(&self, query: &Query, reduce: impl FnOnce(Option<&Expr>) -> Option<Expr>) -> Option<Expr> {
+        let mut query = Query { order_by: None, ..query.clone() };
+        let SetExpr::Select(select) = &mut *query.body else { return None };
+        if query.limit_clause.is_some() || select.distinct.is_some() || may_aggregate(select, self.state) {
+            return None;
+        }
+        let value = if let [only] = &mut select.projection[..] { item_mut(only) } else { None };
+        select.projection = vec![SelectItem::UnnamedExpr(reduce(value.as_deref())?)];
+        Some(Expr::Subquery(Box::new(query)))
+    }
+}
+
+/// DataFusion runs no lateral `t CROSS JOIN unnest(t.a) x`, but runs `(SELECT *, unnest(t.a) AS x FROM t) t`.
+fn unnest_in_projection(from: &mut TableWithJoins) {
+    if let Some(ast::Join { relation, join_operator: JoinOperator::CrossJoin(_), .. }) = from.joins.first()
+        && let TableFactor::UNNEST { alias: Some(items), array_exprs, with_ordinality: false, .. } = relation
+        && let ([array], [column]) = (&array_exprs[..], &items.columns[..])
+        && let TableFactor::Table { alias: Some(alias), .. } = &from.relation
+    {
+        let query = fill_query("SELECT * FROM t", &[], |select| {
+            select.from[0].relation = from.relation.clone();
+            select
+                .projection
+                .push(SelectItem::ExprWithAlias { expr: fill("unnest($1)", &[array]), alias: column.name.clone() });
+        });
+        from.relation = derived(query, alias.clone());
+        from.joins.remove(0);
+    }
+}
+
+/// DataFusion applies the names in `WITH RECURSIVE t(a, b)` too late for the recursive term.
+fn name_first_term(table: &mut ast::Cte) {
+    let SetExpr::SetOperation { left, .. } = &mut *table.query.body else { return };
+    let SetExpr::Select(select) = &mut **left else { return };
+    for (item, column) in select.projection.iter_mut().zip(&table.alias.columns) {
+        let Some(expr) = item_mut(item) else { return };
+        *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: column.name.clone() };
+    }
+}
+
+fn show_oids_as_names(query: &mut Query) {
+    let mut bodies = vec![&mut *query.body];
+    while let Some(body) = bodies.pop() {
+        match body {
+            SetExpr::SetOperation { left, right, .. } => bodies.extend([&mut **left, &mut **right]),
+            SetExpr::Select(select) => select.projection.iter_mut().filter_map(item_mut).for_each(show_as_name),
+            _ => {}
+        }
+    }
+}
+
+fn show_as_name(expr: &mut Expr) {
+    if let Some(kind) = oid_type(bare(expr)) {
+        *expr = functions::name_of(kind, expr);
+    }
+}
+
+/// The type of `x::regclass`, `to_regclass(x)` and their kin.
+fn oid_type(expr: &Expr) -> Option<&'static str> {
+    let name = match expr {
+        Expr::Cast { data_type, .. } => type_name(data_type),
+        _ => function_name(expr)?.strip_prefix("to_")?.to_owned(),
+    };
+    OID_TYPES.into_iter().find(|kind| *kind == name)
+}
+
+fn type_name(data_type: &DataType) -> String {
+    data_type.to_string().to_lowercase().trim_start_matches("pg_catalog.").to_owned()
+}
+
+fn name_only_column(alias: &mut TableAlias) {
+    if alias.columns.is_empty() {
+        alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+    }
+}
+
+fn derived(subquery: Box<Query>, alias: TableAlias) -> TableFactor {
+    TableFactor::Derived { lateral: false, subquery, alias: Some(alias), sample: None }
+}
+
+/// Like [`fill`], for a call whose arguments `change` completes.
+fn call_with(template: &str, operands: &[&Expr], change: impl FnOnce(&mut ast::FunctionArgumentList)) -> Expr {
+    let mut call = fill(template, operands);
+    if let Expr::Function(ast::Function { args: FunctionArguments::List(list), .. }) = &mut call {
+        change(list);
+    }
+    call
 }
