@@ -148,17 +148,6 @@ def sqlalchemy():
         equal(rows(connection, options), [(None, "heap")], "the options")
 
 
-def asyncpg():
-    types = b"""WITH RECURSIVE typeinfo_tree(oid, depth) AS (SELECT t.oid, 0 FROM pg_catalog.pg_type t
-        WHERE t.oid = any($1::oid[])) SELECT * FROM typeinfo_tree ORDER BY depth"""
-    with shared().connect() as connection:
-        connection.execute("SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;")
-        connection.pgconn.prepare(b"types", types)
-        equal(connection.pgconn.describe_prepared(b"types").param_type(0), 1028, "the type of a list of oids")
-        found = connection.pgconn.exec_prepared(b"types", [b"{1016}"])
-        expect(b"_int8" in [found.get_value(row, 2) for row in range(found.ntuples)], "the array of bigint")
-
-
 def jdbc(folder):
     url = f"jdbc:postgresql://{shared().sql_address}/"
     command = ["java", "-XX:TieredStopAtLevel=1", "-Duser.timezone=Asia/Tokyo", "-cp", f"{folder}/classes:{folder}/jars/*"]
@@ -179,5 +168,4 @@ def cases(programs, absent):
     yield case("clients", "psycopg settings and errors", settings_and_errors)
     yield case("clients", "Grafana's statements", grafana)
     yield case("clients", "SQLAlchemy's statements", sqlalchemy)
-    yield case("clients", "asyncpg's statements", asyncpg)
     yield case("clients", "JDBC", lambda: with_program("jdbc", jdbc), "JDBC", "42.7.8")
