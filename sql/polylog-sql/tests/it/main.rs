@@ -6,4 +6,5 @@ mod decoding;
 mod dialect;
 mod rig;
 mod sandbox;
+mod spilling;
 mod tables;
