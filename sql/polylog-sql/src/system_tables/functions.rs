@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! PostgreSQL's functions about the catalog, and the casts to `regclass` and its kin.
 //!
-//! Owns: the SQL that replaces each call, and `catalog_lookup(question, subject)`, through which that SQL reads the
+//! Owns: the SQL that replaces each call, and `catalog_lookup(request, subject)`, through which that SQL reads the
 //! snapshot. Source: PostgreSQL's manual, "System Information Functions" and "Object Identifier Types".
 
 use super::builtins::Names;
 use super::definitions::{DEFINITIONS, Definition};
 use super::rows::{OWNER_OID, SCHEMAS};
 use super::snapshot::{Relation, Snapshot};
-use super::syntax::{fill, parts};
+use super::syntax::{column_path, fill, parts};
 use crate::session::rewrite::{arguments, function_name};
 use crate::session::types;
 use datafusion::arrow::array::{AsArray, StringArray};
@@ -41,6 +41,11 @@ pub fn expand(call: &Expr) -> Option<Expr> {
             ELSE catalog_lookup('name regtype', $1::text) END"
         }
         ("pg_encoding_to_char", [_]) => "CASE WHEN $1 = 6 THEN 'UTF8' END",
+        ("pg_char_to_encoding", [_]) => "CASE WHEN upper($1) = 'UTF8' THEN 6 END",
+        ("getdatabaseencoding" | "pg_client_encoding", []) => "'UTF8'",
+        ("current_schemas", [_]) => "string_to_array(CASE WHEN $1 THEN 'pg_catalog,public' ELSE 'public' END, ',')",
+        // The session fills in a setting whose name is a constant.
+        ("current_setting", [name]) if !column_path(name).is_empty() => "catalog_lookup('setting', $1::text)",
         ("pg_my_temp_schema", []) => "0::int",
         ("pg_is_in_recovery", []) | ("pg_is_other_temp_schema" | "pg_relation_is_publishable", [_]) => "false",
         ("pg_has_role", [_, _, ..]) => "true",
@@ -112,7 +117,7 @@ pub fn lookup(snapshot: Arc<Snapshot>, builtins: Arc<Names>) -> ScalarUDF {
         let columns = ColumnarValue::values_to_arrays(arguments)?;
         let pairs = columns[0].as_string::<i32>().iter().zip(columns[1].as_string::<i32>());
         let answers = pairs.map(|pair| match pair {
-            (Some(question), Some(subject)) => lookup.answer(question, subject),
+            (Some(request), Some(subject)) => lookup.answer(request, subject),
             _ => Ok(None),
         });
         let answers = answers.collect::<Result<StringArray, _>>();
@@ -127,8 +132,8 @@ struct Lookup {
 }
 
 impl Lookup {
-    fn answer(&self, question: &str, subject: &str) -> Result<Option<String>, Failure> {
-        let (verb, detail) = question.split_once(' ').unwrap_or((question, ""));
+    fn answer(&self, request: &str, subject: &str) -> Result<Option<String>, Failure> {
+        let (verb, detail) = request.split_once(' ').unwrap_or((request, ""));
         let snapshot = &self.snapshot;
         Ok(match (verb, subject.parse::<i32>()) {
             ("oid", Ok(oid)) => Some(oid.to_string()),
@@ -150,6 +155,11 @@ impl Lookup {
                 0 => Some(table.index_definition()),
                 position => table.key.get(position - 1).map(|(_, name)| quote_ident(name)),
             }),
+            ("setting", _) => {
+                let found = snapshot.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case(subject));
+                let missing = || Failure::new("42704", format!("There is no setting {subject:.300}."));
+                Some(found.ok_or_else(missing)?.1.clone())
+            }
             ("privilege", _) => has_privilege(subject).map(|answer| answer.to_string()),
             ("size", _) => subject.parse().ok().map(pretty_size),
             ("single", Ok(0 | 1)) => Some(subject.to_owned()),

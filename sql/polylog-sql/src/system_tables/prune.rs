@@ -2,7 +2,7 @@
 //! Removes the work that cannot change the result of a catalog query.
 //!
 //! Tools ask about defaults, domains or policies in correlated subqueries that DataFusion cannot plan. Polylog has none
-//! of those things, so the definitions prove that such a subquery has no row, or that its branch of `CASE` is not taken.
+//! of those things, so the definitions prove that such a subquery has no row, or that `CASE` never reaches it.
 //! Invariant: without a proof the query stays as it is, and runs or fails.
 
 use super::rows::{Contents, contents};

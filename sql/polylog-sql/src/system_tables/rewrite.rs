@@ -176,7 +176,11 @@ impl VisitorMut for Constructs<'_> {
             {
                 *data_type = DataType::Text;
                 show_as_name(value);
+                if self.is_vector(value) {
+                    **value = fill("array_to_string($1, ' ')", &[value]);
+                }
             }
+            Expr::Function(_) => show_arguments_as_names(expr, &["concat", "concat_ws", "format"]),
             // A column of the type `regproc` holds names, but compares as an oid.
             Expr::BinaryOp { left, op: BinaryOperator::Eq | BinaryOperator::NotEq, right }
                 if [&*left, &*right]
@@ -340,6 +344,23 @@ fn show_oids_as_names(query: &mut Query) {
 fn show_as_name(expr: &mut Expr) {
     if let Some(kind) = oid_type(bare(expr)) {
         *expr = functions::name_of(kind, expr);
+    } else if let Expr::Subquery(query) = expr {
+        // The parser bounds the depth of this recursion.
+        show_oids_as_names(query);
+    } else {
+        show_arguments_as_names(expr, &["array_agg", "coalesce"]);
+    }
+}
+
+fn show_arguments_as_names(call: &mut Expr, functions: &[&str]) {
+    if function_name(call).is_some_and(|name| functions.contains(&name.as_str()))
+        && let Expr::Function(ast::Function { args: FunctionArguments::List(list), .. }) = call
+    {
+        for argument in &mut list.args {
+            if let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(value)) = argument {
+                show_as_name(value);
+            }
+        }
     }
 }
 
