@@ -10,6 +10,7 @@ import sys
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+import catalog
 import cdc
 import clients
 import dialect
@@ -27,6 +28,7 @@ from case import selected
 from runner import read_arguments, run_or_list
 
 MODULES = [
+    catalog,
     cdc,
     clients,
     dialect,
@@ -45,12 +47,14 @@ MODULES = [
 def main():
     given = read_arguments(__doc__)
     jobs.rounds = given.rounds or jobs.rounds
+    catalog.is_quick = given.quick
     prompt.is_quick = given.quick
     programs, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
     cases = [case for module in MODULES for case in module.cases(programs, absent)]
     try:
         run_or_list(selected(cases, given.only), given)
     finally:
+        catalog.servers.close()
         served.stop_shared()
 
 
