@@ -35,8 +35,8 @@ pub use keys::EncodeKey;
 pub use names::{rename_tables, respell};
 pub use notices::Notices;
 pub use relation::{
-    Declared, EventTime, FIRST_LOAD_MS, PlainView, Relation, configs, describe, relation, tombstone_retention_ms,
-    topic_relation,
+    Declared, EventTime, FIRST_LOAD_MS, PlainView, Relation, configs, describe, relation, stored,
+    tombstone_retention_ms, topic_relation,
 };
 pub use sample::Sample;
 pub use scan::{first_key, visit_keyed};
