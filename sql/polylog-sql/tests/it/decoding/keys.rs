@@ -14,7 +14,6 @@ fn every_form_of_a_key_completes_the_row() {
     let texts = [
         "7",
         r#""7""#,
-        "[7]",
         r#"{"v": 9, "id": 7}"#,
         r#"{"schema":{"type":"int64"},"payload":7}"#,
         r#"{"payload": {"id": 7}, "schema": null}"#,
@@ -43,6 +42,8 @@ fn every_form_of_a_key_completes_the_row() {
         (&["a"], r"\N", "null", "Delete NULL NULL"),
         (&["a"], r"\\N", "null", r"Delete \N NULL"),
         (&["a"], "Struct{a=x}", "null", "Unusable..."),
+        (&["a"], "[7]", "null", "Delete [7] NULL"),
+        (&["b"], "[7]", "null", "Delete NULL 7"),
         (&["b"], "x", "null", "Unusable..."),
         (&["b"], "null", r#"{"b": 2}"#, "Upsert NULL 2"),
         (&["b"], "null", r#"{"a": "x"}"#, "Unusable x NULL ! the record has no key..."),

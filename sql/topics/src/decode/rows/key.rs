@@ -63,7 +63,9 @@ impl Rows {
         {
             return json::visit(self, key);
         }
+        let is_one_text = self.key.len() == 1 && self.columns[self.keyed].kind == Type::Text;
         if text.starts_with('[')
+            && !is_one_text
             && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text)
             && items.len() == self.key.len()
         {
