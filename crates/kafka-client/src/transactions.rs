@@ -100,6 +100,17 @@ impl TransactionalProducer {
     pub fn add(&mut self, client: &mut Client, Target(at): Target, record: Outgoing<'_>) -> Result<(), ClientError> {
         let count = self.outputs[at].partitions.len();
         let place = record.key.map_or(record.lane % count, |key| place_of(key, count));
+        self.add_to(client, Target(at), place, record)
+    }
+
+    /// As [`TransactionalProducer::add`], to the partition at the position `place`, whatever the record's key.
+    pub fn add_to(
+        &mut self,
+        client: &mut Client,
+        Target(at): Target,
+        place: usize,
+        record: Outgoing<'_>,
+    ) -> Result<(), ClientError> {
         let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + record.headers.1.len();
         let is_full = self.outputs[at].partitions[place].0.bytes() + bytes > BATCH_BYTES;
         if is_full || self.gathered_bytes > GATHERED_BYTES_MAX {

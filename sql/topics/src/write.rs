@@ -8,6 +8,7 @@ use crate::broker::{Broker, failure_of};
 use crate::columns::Origin;
 use crate::registry::Schemas;
 use crate::relation::Relation;
+use kafka_client::fetcher::{Fetcher, Visit};
 use kafka_client::topics::Topic;
 use kafka_client::transactions::{Outgoing, Target, TransactionalProducer};
 use kafka_client::{Client, ClientError};
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 /// Half of a topic's default limit.
 const BATCH_BYTES: usize = 512 * 1024;
+const SAMPLE_PARTITIONS: usize = 8;
 
 /// The id and the schema by which a new record of this relation is encoded. Blocks.
 pub fn writer_schema(broker: &Broker, relation: &Relation) -> Result<Option<(u32, Schema)>, Failure> {
@@ -35,12 +37,55 @@ pub fn writer_schema(broker: &Broker, relation: &Relation) -> Result<Option<(u32
     Ok(Some((id, found.map_err(|why| Failure::new("0A000", why))?.schema)))
 }
 
+/// The hash that gives a key its partition. Java's producers and librdkafka's have different defaults. A tombstone
+/// must reach the partition of its row: compaction works in each partition alone, and would let the row return.
+#[derive(Clone, Copy)]
+enum Partitioner {
+    Murmur2,
+    Crc32,
+}
+
+impl Partitioner {
+    fn place_of(self, key: &[u8], count: usize) -> usize {
+        match self {
+            Partitioner::Murmur2 => place_of(key, count),
+            Partitioner::Crc32 => crc32fast::hash(key) as usize % count,
+        }
+    }
+
+    /// The hash that fits most of the topic's oldest keys, and whether some of these lie elsewhere.
+    fn detect(client: &mut Client, topic: &Topic) -> Result<(Partitioner, bool), ClientError> {
+        let filled = client.bounds(topic)?.into_iter().filter(|(_, (first, end))| first < end);
+        let starts = Vec::from_iter(filled.map(|(partition, (first, _))| (partition, first)).take(SAMPLE_PARTITIONS));
+        let mut misses = [(Partitioner::Murmur2, 0), (Partitioner::Crc32, 0)];
+        for (partition, first) in starts {
+            let mut fetcher = Fetcher::new(topic.clone(), [(partition, first)]);
+            fetcher.set_partition_bytes(4096);
+            for fetched in fetcher.poll(client, Duration::ZERO, &mut |_| {})? {
+                fetcher.walk(&fetched, |_, record| {
+                    for (partitioner, count) in &mut misses {
+                        let place = record.key.map(|key| partitioner.place_of(key, topic.partitions.len()));
+                        *count += usize::from(place.is_some_and(|place| topic.partitions[place].index != partition));
+                    }
+                    Ok::<_, ClientError>(Visit::Taken)
+                })?;
+            }
+        }
+        let (best, count) = misses[usize::from(misses[1].1 < misses[0].1)];
+        Ok((best, count > 0))
+    }
+}
+
 /// Every call blocks. Dropping the writer before its commit discards the records.
 pub struct Writer {
     client: Client,
     topic: Topic,
     transactional_id: String,
     timeout: Duration,
+    /// `None` before the first key.
+    partitioner: Option<Partitioner>,
+    /// The topic holds keys in other partitions than this writer would choose.
+    pub has_misplaced_keys: bool,
     /// The only batch so far, and the position of its partition.
     held: Builder,
     held_place: usize,
@@ -58,6 +103,8 @@ impl Writer {
             topic,
             transactional_id,
             timeout,
+            partitioner: None,
+            has_misplaced_keys: false,
             held: Builder::default(),
             held_place: 0,
             transaction: None,
@@ -67,13 +114,13 @@ impl Writer {
     /// Records without a key share the first partition, which keeps their order.
     pub fn add(&mut self, record: Outgoing<'_>) -> Result<(), Failure> {
         let Outgoing { timestamp_ms, key, value, headers, .. } = record;
-        let place = key.map_or(0, |key| place_of(key, self.topic.partitions.len()));
+        let place = key.map_or(Ok(0), |key| self.place_of(key))?;
         let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + headers.1.len();
         if self.held.count() > 0 && (place != self.held_place || self.held.bytes() + bytes > BATCH_BYTES) {
             self.begin_transaction()?;
         }
         if let Some((producer, target)) = &mut self.transaction {
-            return producer.add(&mut self.client, *target, record).map_err(failure_of);
+            return producer.add_to(&mut self.client, *target, place, record).map_err(failure_of);
         }
         self.held_place = place;
         self.held.push(timestamp_ms, key, value, headers);
@@ -99,6 +146,21 @@ impl Writer {
         Ok(())
     }
 
+    fn place_of(&mut self, key: &[u8]) -> Result<usize, Failure> {
+        let count = self.topic.partitions.len();
+        if self.partitioner.is_none() && count > 1 {
+            let (partitioner, has_misplaced_keys) =
+                match Partitioner::detect(&mut self.client, &self.topic).map_err(failure_of) {
+                    // A user who may only write sees no records.
+                    Err(denial) if denial.code == "42501" => (Partitioner::Murmur2, false),
+                    detected => detected?,
+                };
+            self.partitioner = Some(partitioner);
+            self.has_misplaced_keys = has_misplaced_keys;
+        }
+        Ok(self.partitioner.map_or(0, |partitioner| partitioner.place_of(key, count)))
+    }
+
     fn begin_transaction(&mut self) -> Result<(), Failure> {
         let begun = TransactionalProducer::begin(&mut self.client, &self.transactional_id, self.timeout);
         let mut producer = begun.map_err(failure_of).map_err(|why| {
@@ -117,7 +179,7 @@ impl Writer {
             let headers = (record.header_count, record.headers);
             let record =
                 Outgoing { timestamp_ms: record.timestamp_ms, key: record.key, value: record.value, headers, lane: 0 };
-            producer.add(&mut self.client, target, record).map_err(failure_of)?;
+            producer.add_to(&mut self.client, target, self.held_place, record).map_err(failure_of)?;
         }
         Ok(())
     }

@@ -96,6 +96,11 @@ impl PlannedInsert {
             records.write(&batch, &mut writer)?;
             row_count += batch.num_rows();
         }
+        if writer.has_misplaced_keys {
+            session.catalog.notice(format!(
+                "the keys of {topic:?} follow no one hash, so a row may go to another partition than its key's last row"
+            ));
+        }
         writer.commit().map(|()| row_count)
     }
 }

@@ -97,6 +97,13 @@ impl<'a> Records<'a> {
     fn converted(&mut self, given: &RecordBatch) -> Result<RecordBatch, Failure> {
         let mut arrays = Vec::new();
         for (array, field) in given.columns().iter().zip(&self.targets) {
+            if let Some(name) = unknown_field(array.data_type(), &field.kind) {
+                let advice = "write named_struct('name', value), or JSON as a text";
+                return Err(Failure::new(
+                    "42703",
+                    format!("the column {} has no field {name:?}; {advice}", field.name),
+                ));
+            }
             let is_untyped = array.data_type().is_null();
             let array = if is_untyped { array.clone() } else { plain(array)? };
             // The decoder would take a text for base64.
@@ -153,6 +160,20 @@ impl<'a> Records<'a> {
             out.push(b'}');
         }
         Ok(())
+    }
+}
+
+/// A field of a given struct that no query of the column would show. `ROW(…)` calls its fields `c0`, `c1` and so on.
+fn unknown_field<'a>(given: &'a DataType, kind: &Type) -> Option<&'a str> {
+    match (given, kind) {
+        (DataType::List(item), Type::List(kind)) => unknown_field(item.data_type(), kind),
+        (DataType::Struct(given), Type::Struct(known)) => given.iter().find_map(|given| {
+            match known.iter().find(|field| field.name.eq_ignore_ascii_case(given.name())) {
+                Some(field) => unknown_field(given.data_type(), &field.kind),
+                None => Some(given.name().as_str()),
+            }
+        }),
+        _ => None,
     }
 }
 
