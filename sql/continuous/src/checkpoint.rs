@@ -87,6 +87,8 @@ pub(crate) fn from_ipc(bytes: &[u8]) -> Result<RecordBatch, Stop> {
 pub type StateChange = (Vec<u8>, Option<Vec<u8>>);
 
 pub(crate) struct Checkpoint {
+    /// The loaded checkpoint has chunks from version 0.2.0.
+    pub has_first_format_state: bool,
     /// The number of parts of each stored value, which tells the tombstones to write.
     parts: BTreeMap<String, usize>,
     /// An empty value is a tombstone.
@@ -95,7 +97,7 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     pub fn new(budget: &Budget) -> Checkpoint {
-        Checkpoint { parts: BTreeMap::new(), changes: SpillMap::new(budget) }
+        Checkpoint { has_first_format_state: false, parts: BTreeMap::new(), changes: SpillMap::new(budget) }
     }
 
     /// `operator` counts only the operators that have state.
@@ -160,6 +162,7 @@ impl Checkpoint {
             let needed = layouts.join("; ");
             return Err(Stop::Mismatch(format!("the checkpoint holds [{stored}], but the query needs [{needed}]")));
         }
+        self.has_first_format_state = head.format == 1 && self.chunk_count() > 0;
         if head.chunk_count.is_some_and(|count| count != self.chunk_count()) {
             return Err(damaged("of a chunk"));
         }

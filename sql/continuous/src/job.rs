@@ -121,6 +121,8 @@ pub(crate) struct Description {
     pub plan: String,
     /// Each part of the plan that ends in state, and the settings that shape this state.
     pub stateful_plans: Vec<String>,
+    /// The functions in those parts whose results may have been different in version 0.2.0.
+    pub changed_functions: BTreeSet<String>,
     /// The node whose state holds a view's whole result, if only stateless operators follow it.
     pub snapshot: Option<usize>,
 }
@@ -376,6 +378,13 @@ impl Job {
     /// Ignores keys without [`crate::STATE_KEY_PREFIX`]; no such keys mean a new job. Fails with [`Stop::Mismatch`].
     pub fn restore(&mut self, mut entries: SpillMap) -> Result<(), Stop> {
         let Some((saved, operators)) = self.checkpoint.load(&mut entries, &self.layouts)? else { return Ok(()) };
+        if self.checkpoint.has_first_format_state
+            && let Some(name) = self.description.changed_functions.first()
+        {
+            return Err(Stop::Mismatch(format!(
+                "version 0.2.0 computed this state, and {name} now follows PostgreSQL"
+            )));
+        }
         self.context.watermark = self.watermarks.restore(&saved);
         self.saved = self.watermarks.save();
         let durables = self.nodes.iter_mut().filter_map(|node| node.operator.durable());

@@ -296,3 +296,13 @@ impl ScalarUDFImpl for Kernel {
         (self.run)(&call.args)
     }
 }
+
+/// The name of the called function, if its results may differ from DataFusion's, which version 0.2.0 gave.
+pub fn changed_function(expr: &Expr) -> Option<String> {
+    /// These give the same values, or an error.
+    const UNCHANGED: &str = "add subtract multiply divide remainder unsigned_zero extract bigint float8 date_format \
+        like_escape json_object_field json_object_field_text unmerged at_least timestamptz timestamp";
+    let Expr::ScalarFunction(call) = expr else { return None };
+    let is_changed = call.func.inner().is::<Kernel>() && !UNCHANGED.split(' ').any(|name| name == call.name());
+    is_changed.then(|| call.name().to_owned())
+}

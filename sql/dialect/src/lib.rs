@@ -28,6 +28,7 @@ mod texts;
 mod times;
 
 pub use intervals::to_intervals;
+pub use kernel::changed_function;
 pub use output::{date_text, time_text, to_texts};
 pub use syntax::{parse_infix, rewrite};
 pub use texts::quote_ident;

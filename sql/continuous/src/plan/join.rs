@@ -111,7 +111,10 @@ impl<'a> Compiler<'a> {
             ));
         }
         // A lookup compares `_key` through a cast, if the stream has a number.
-        let compared = plan.on.iter().flat_map(|(_, right)| right.column_refs());
+        let compared = plan.on.iter().filter_map(|(_, right)| match unaliased(right) {
+            Expr::Cast(cast) => cast.expr.try_as_col(),
+            other => other.try_as_col(),
+        });
         let compared: Vec<usize> = compared.filter_map(|it| plan.right.schema().maybe_index_of_column(it)).collect();
         let key = left.key.filter(|_| covers_key(table, &compared));
         let node = self.add(Lookup::new(pairing, &self.budget)?, &[left.node, table.node]);

@@ -28,6 +28,7 @@ use datafusion::logical_expr::{self as logical, Expr, LogicalPlan, TableScan, Vo
 use datafusion::sql::sqlparser::ast::Statement;
 use spill::Budget;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use time::{Kind, Time, family, time_of, united};
 
 /// 9,000 years.
@@ -97,7 +98,7 @@ fn build(planner: &Planner, plan: LogicalPlan, inputs: &[Input], options: &Optio
         entry_columns: BTreeMap::new(),
         rank_limit: None,
         budget: options.budget.clone(),
-        description: Description { plan: plan.display_indent_schema().to_string(), ..Description::default() },
+        description: Description { plan: fingerprint(&plan)?, ..Description::default() },
     };
     compiler.add_entries(&plan)?;
     let mut stream = compiler.rows(&plan, "the output")?;
@@ -132,6 +133,25 @@ fn build(planner: &Planner, plan: LogicalPlan, inputs: &[Input], options: &Optio
     }
     let watermarks = Watermarks::new(timed.into_iter().map(|input| (input, inputs[input].name.clone())));
     Ok(Job::new(Parts { nodes, reads, entries, watermarks, output_schema, key_columns, description }, budget))
+}
+
+fn each_expression(plan: &LogicalPlan, visit: &mut dyn FnMut(&Expr)) -> Result<(), Refusal> {
+    let mut step = |expr: &Expr| {
+        visit(expr);
+        Ok(TreeNodeRecursion::Continue)
+    };
+    plan.apply(|node| node.apply_expressions(|expr| expr.apply(&mut step)))?;
+    Ok(())
+}
+
+/// The printed plan leaves out parentheses, so `a - (b - c)` would pass for `a - b - c`. The parts tell them apart.
+fn fingerprint(plan: &LogicalPlan) -> Result<String, Refusal> {
+    let mut hasher = DefaultHasher::new();
+    each_expression(plan, &mut |expr| match expr {
+        Expr::Literal(value, _) => value.hash(&mut hasher),
+        other => other.to_string().hash(&mut hasher),
+    })?;
+    Ok(format!("{} {}", plan.display_indent_schema(), hasher.finish()))
 }
 
 fn no_event_time() -> Refusal {
@@ -373,7 +393,10 @@ impl<'a> Compiler<'a> {
         };
         let is_renaming = matches!(plan, LogicalPlan::SubqueryAlias(_));
         if !is_renaming && self.nodes[stream.node].operator.durable().is_some() {
-            self.description.stateful_plans.push(plan.display_indent_schema().to_string());
+            self.description.stateful_plans.push(fingerprint(plan)?);
+            each_expression(plan, &mut |expr| {
+                self.description.changed_functions.extend(dialect::changed_function(expr))
+            })?;
         }
         if is_shared {
             self.compiled.push((plan, stream.clone()));

@@ -61,6 +61,19 @@ fn a_job_continues_from_the_checkpoints_of_the_first_release() {
 }
 
 #[test]
+fn state_of_the_first_release_stops_a_job_whose_cast_now_rounds() {
+    let text = SUMS.replace("sum(v)", "sum(CAST(v / 2.0::float8 AS INT))");
+    let mut driver = Driver::plain(&text);
+    driver.push(A, &at(&[(1, 1, 1)]));
+    driver.commit();
+    let mut state = driver.state.clone();
+    let head = state.get_mut(&b"state/head/0"[..]).unwrap();
+    *head = String::from_utf8_lossy(head).replace(r#""format":2"#, r#""format":1"#).into_bytes();
+    let stop = compile(&text, 0, &options()).unwrap().restore(entries(state, &options().budget)).unwrap_err();
+    assert!(stop.to_string().contains("now follows PostgreSQL"), "{stop}");
+}
+
+#[test]
 fn a_checkpoint_of_another_format_or_schema_stops_the_job_and_offers_a_replay() {
     let mut driver = Driver::plain(SUMS);
     driver.push(A, &at(&[(1, 1, 1)]));
