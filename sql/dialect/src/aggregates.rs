@@ -49,7 +49,7 @@ pub(crate) fn resolve_window(function: &mut Arc<AggregateUDF>, operands: &[Opera
     resolve(function, operands)
 }
 
-fn correct(function: &mut Arc<AggregateUDF>) {
+pub(crate) fn correct(function: &mut Arc<AggregateUDF>) {
     if !function.inner().is::<Corrected>() {
         *function = Arc::new(AggregateUDF::new_from_impl(Corrected(function.clone())));
     }
@@ -81,6 +81,11 @@ impl AggregateUDFImpl for Corrected {
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
         self.0.order_sensitivity()
+    }
+
+    /// The accumulator sorts for itself, whatever the order of its input.
+    fn with_beneficial_ordering(self: Arc<Self>, _is_ordered: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        Ok(Some(self))
     }
 
     fn supports_within_group_clause(&self) -> bool {

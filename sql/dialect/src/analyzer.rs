@@ -145,6 +145,10 @@ impl Scope<'_> {
                 return Ok(TypeCoercionRewriter::new(&self.schema).f_up(expr)?.data);
             }
             Expr::AggregateFunction(call) => {
+                // Beside an aggregate with the opposite order, DataFusion would reverse this one's result.
+                if call.params.distinct && !call.params.order_by.is_empty() && call.func.name().ends_with("_agg") {
+                    aggregates::correct(&mut call.func);
+                }
                 let is_distinct = call.params.distinct && call.params.order_by.is_empty();
                 self.replace(&mut call.params.args, |operands| {
                     let operands = aggregates::resolve(&mut call.func, operands)?;

@@ -60,6 +60,16 @@ fn plain_tokens(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         {
             word.quote_style = Some('"');
         }
+        // As in PostgreSQL, the sign in `a>-5` belongs to the number.
+        if let Token::CustomBinaryOperator(operator) = &token.token
+            && let Some(head) = operator.strip_suffix(['+', '-'])
+            && let Some(comparison) = [Token::Lt, Token::LtEq, Token::Gt, Token::GtEq, Token::Neq]
+                .into_iter()
+                .find(|it| it.to_string() == head)
+        {
+            plain.push(TokenWithSpan::new(comparison, token.span));
+            token.token = if operator.ends_with('-') { Token::Minus } else { Token::Plus };
+        }
         if is(&token.token, Keyword::TABLE)
             && plain.get(last).is_some_and(|open| open.token == Token::LParen)
             && is_window(&plain[before_last].token)

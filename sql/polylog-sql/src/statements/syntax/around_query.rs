@@ -63,13 +63,13 @@ impl Tokens<'_> {
     }
 
     /// Elsewhere, the two words are a column and its alias.
-    fn emit_changes(&self) -> Option<usize> {
+    pub(super) fn emit_changes(&self) -> Option<usize> {
         let ends_query = |next: &Token| is_word(next, "LIMIT") || is_word(next, "WITH");
         self.last(&["EMIT", "CHANGES"]).filter(|at| self.tokens.get(at + 2).is_none_or(|next| ends_query(&next.token)))
     }
 
     fn is_subscription(&self) -> bool {
-        is_word(self.peek(), "SUBSCRIBE") || self.emit_changes().is_some()
+        is_word(self.peek(), "SUBSCRIBE") || (self.begins_query() && self.emit_changes().is_some())
     }
 
     /// Takes the rest of the tokens.

@@ -306,7 +306,8 @@ impl Tokens<'_> {
         if !self.words(&["AS"]) {
             return Err(self.expected("AS and a query"));
         }
-        let query = self.query_until(self.start_of_options())?;
+        let query = self.query_until(self.emit_changes().unwrap_or(self.start_of_options()))?;
+        self.words(&["EMIT", "CHANGES"]);
         options.0.extend(self.options()?.0);
         let statement = self.text.trim().to_owned();
         Ok(NewJob { kind, name, if_exists, options, query, statement })
