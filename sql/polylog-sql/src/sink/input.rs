@@ -164,7 +164,9 @@ impl Input {
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let gaps =
             self.source.has_gaps.then(|| "its Iceberg table lacks records that retention has removed".to_owned());
-        self.decoder.remarks().chain(gaps).map(|remark| format!("Topic {:?}: {remark}.", self.topic.name))
+        let lost = (self.tombstones.is_some() && self.source.complete_from.values().any(|offset| *offset > 0))
+            .then(|| "it had lost its oldest records, so rows without a later change may be missing".to_owned());
+        self.decoder.remarks().chain(gaps).chain(lost).map(|remark| format!("Topic {:?}: {remark}.", self.topic.name))
     }
 
     /// The partitions that are at their end, and still hold the watermark back.
@@ -265,8 +267,8 @@ impl Input {
             if tombstones.is_some()
                 && let Some(version) = decoder.last_change().version(partition, record)
             {
-                // A bad record removes its key's earlier row, which must not pass for the current one.
-                pending.versions.push(Version { is_deletion: version.is_deletion || !is_taken, ..version });
+                // A bad record replaces its key's row too, with NULL for what is unreadable. A query shows the same.
+                pending.versions.push(version);
                 is_taken = true;
             }
             pending.is_taken.push(is_taken);

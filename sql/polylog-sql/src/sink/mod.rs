@@ -128,8 +128,11 @@ impl Driver {
             }
             if reported.is_none_or(|at| at.elapsed() >= report_every) {
                 reported = Some(Instant::now());
+                let withheld = self.output.counts.withheld_changes;
+                let stale = (withheld > 0)
+                    .then(|| format!("Rows may be stale: the errors topic holds {withheld} changes of the result."));
                 report(&Status {
-                    note: self.reader.notes().reduce(|all, note| format!("{all} {note}")),
+                    note: self.reader.notes().chain(stale).reduce(|all, note| format!("{all} {note}")),
                     ..self.status()
                 });
             }

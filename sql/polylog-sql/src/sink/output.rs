@@ -150,6 +150,7 @@ impl Output {
             };
             let bytes = parts.key.len() + record.value.map_or(0, <[u8]>::len) + parts.headers.len();
             if of_row.is_err() || bytes > RECORD_BYTES_MAX {
+                self.counts.withheld_changes += u64::from(self.is_updating && of_row.is_err());
                 let of_record = self.copy_counts.of_record(*origin);
                 let (reason, copy_counts) = match of_row {
                     Ok(_) => {

@@ -19,7 +19,7 @@ use topics::{Broker, Envelope, failure_of};
 pub const FETCH_BYTES: usize = 1 << 20;
 
 pub struct Source {
-    /// For each partition, the offset before which the table lacked records at the job's first start.
+    /// For each partition, the offset before which records were missing at the job's first start.
     pub complete_from: BTreeMap<i32, i64>,
     /// The job has read a table that lacks records between others.
     pub has_gaps: bool,
@@ -81,7 +81,11 @@ impl Source {
         let replay = self.replay.as_ref();
         self.has_gaps |= replay.is_some_and(|replay| replay.has_gaps);
         if if_gone == IfGone::Skip {
-            self.complete_from = replay.map(|replay| replay.complete_from.clone()).unwrap_or_default();
+            self.complete_from = match replay {
+                Some(replay) => replay.complete_from.clone(),
+                None if self.envelope == Envelope::Append => BTreeMap::new(),
+                None => bounds.iter().map(|(partition, (first, _))| (*partition, *first)).collect(),
+            };
         }
         let mut starts = Vec::new();
         for (partition, (first, end)) in bounds {

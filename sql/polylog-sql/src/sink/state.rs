@@ -54,6 +54,9 @@ pub struct Counts {
     pub records_out: u64,
     pub late_records: u64,
     pub bad_records: u64,
+    /// Changes of a result's rows that the limits against circles have kept out of its topic.
+    #[serde(default)]
+    pub withheld_changes: u64,
 }
 
 impl Progress {
