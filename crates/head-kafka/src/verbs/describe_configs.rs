@@ -134,7 +134,8 @@ fn describe(
     let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
     let keys = match authorize(cx.who, resource.resource_type, name, Action::DescribeSettings) {
         Ok(()) => keys.map(|keys| keys.iter().map(Text::as_str).collect()),
-        // SQL reads a compacted topic as a table. Without these settings, a mere reader would get other rows than the owner.
+        // SQL reads a compacted topic as a table. Without these settings, a mere reader would get other rows than the
+        // owner.
         Err(_) if resource.resource_type == TOPIC && cx.who.principal.requester().protocol == Some("sql") => {
             authorize(cx.who, TOPIC, name, Action::Describe)?;
             Some(BTreeSet::from(["cleanup.policy", "delete.retention.ms"]))
