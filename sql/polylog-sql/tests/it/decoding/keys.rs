@@ -33,7 +33,7 @@ fn every_form_of_a_key_completes_the_row() {
     }
 
     let fields = [("a", Type::Text), ("b", Type::Int)];
-    let cases: [(&[&str], &str, &str, &str); 13] = [
+    let cases: [(&[&str], &str, &str, &str); 15] = [
         (&["b", "a"], r#"[1,"x"]"#, "null", "Delete x 1"),
         (&["b", "a"], "[1,null]", "null", "Delete NULL 1"),
         (&["b", "a"], r#"[1,"x"]"#, r#"{"b": 2}"#, "Upsert x 2"),
