@@ -10,7 +10,6 @@ use sql_api::query::Failure;
 use sql_api::worker::Limits;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -35,7 +34,7 @@ struct Table {
 }
 
 struct Entry {
-    /// A job has no user here.
+    /// A session's user, or a job's owner.
     user: String,
     is_session: bool,
     secret: [u8; 4],
@@ -50,7 +49,7 @@ pub enum Signal {
     Cancel,
     /// The child must end, because the worker is over its memory budget.
     OverBudget,
-    /// The session must end, because its user's spill files exceed that user's share of the disk.
+    /// The child must end, because its user's spill files exceed that user's share of the disk.
     OverDiskShare,
 }
 
@@ -115,7 +114,7 @@ impl ChildPermits {
         }
     }
 
-    /// Ends a user's largest session while its spill files in `scratch` exceed its share of the disk. The engine
+    /// Ends a user's largest child while its spill files in `scratch` exceed its share of the disk. The engine
     /// limits only the files of one session, and knows nothing of the broker, which may need the same disk.
     pub async fn hold_disk_shares(self: &Arc<Self>, scratch: &Path) -> Infallible {
         loop {
@@ -221,7 +220,7 @@ impl Drop for ChildPermit {
 /// The size of the files in `folder`, and in `depth` levels of folders below. A file that vanishes meanwhile is empty.
 fn folder_bytes(folder: &Path, depth: u8) -> u64 {
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(about) if about.is_file() => about.len().min(about.blocks() * 512),
+        Ok(about) if about.is_file() => about.len(),
         Ok(about) if about.is_dir() && depth > 0 => folder_bytes(&entry.path(), depth - 1),
         _ => 0,
     };
