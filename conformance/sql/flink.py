@@ -24,6 +24,8 @@ from workers import job
 # Five minutes of events hold 30 tumbling windows, and pauses that end sessions.
 DURATION_S = 300
 WAIT_S = 900
+# For a top-1, Flink writes each key's new row, and no deletion of the old row.
+UPSERT_KEYS = {"q9": ["id"], "q18": ["auction", "bidder"]}
 WINDOW = re.compile(r"TABLE\(\w+\(TABLE (\w+), DESCRIPTOR\(date_time\), (?:INTERVAL '(\d+)' SECOND, )?INTERVAL '(\d+)' SECOND\)\)")
 TIME = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z?")
 
@@ -63,6 +65,8 @@ def flink_rows(broker, name):
     rows = [parsed(body) for _, body in records(broker, f"flink_{name}")]
     if not nexmark.QUERIES[name].is_updating:
         return multiset(rows)
+    if name in UPSERT_KEYS:
+        return multiset({tuple(row["after"][column] for column in UPSERT_KEYS[name]): row["after"] for row in rows}.values())
     added, removed = (multiset(row[side] for row in rows if row[side]) for side in ("after", "before"))
     return added - removed
 
