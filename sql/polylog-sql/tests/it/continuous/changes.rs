@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Random jobs over random changes equal their text as a batch query, through crashes and spills.
 //!
-//! `SQL_SEEDS=FROM..TO` selects other runs.
+//! `SQL_SEEDS=FROM..TO` adds other runs.
 
 use super::driver::{Driver, at, options, query, spilling};
 use super::oracle::seeds;
@@ -135,7 +135,8 @@ fn check(seed: u64) {
 
 #[test]
 fn random_jobs_over_random_changes_equal_the_query() {
-    seeds(0..80).for_each(check);
+    // `cargo xtask test` names a single seed, and one random job would show little.
+    seeds(0..0).chain(0..80).for_each(check);
 }
 
 fn deletion(offset: i64, key: i64) -> Record {
