@@ -157,10 +157,13 @@ pub fn torture(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     if !process::pass_through(&mut TORTURE.command(workspace))? {
         return Ok(false);
     }
-    if arguments.first().is_some_and(|rig| rig == "replicated") || is_cluster_soak(arguments) {
-        for program in [IP, FAKETIME] {
-            program.find(workspace).map_err(|missing| missing.reason)?;
-        }
+    let needed: &[SystemProgram] = match arguments.first().map(String::as_str) {
+        Some("replicated") => &[IP, FAKETIME],
+        _ if is_cluster_soak(arguments) => &[IP],
+        _ => &[],
+    };
+    for program in needed {
+        program.find(workspace).map_err(|missing| missing.reason)?;
     }
     let is_planted = arguments.iter().any(|word| word == "--planted" || word.starts_with("--planted="));
     let broker = match arguments.first().map(String::as_str) {

@@ -39,8 +39,8 @@ const SESSION_MS: i32 = 6_000;
 /// State shared by the threads.
 #[derive(Default)]
 pub struct Mixed {
-    /// Multiplies the pause between two steps.
-    slowdown: u32,
+    /// Each pause between two steps is repeated this many times.
+    extra_pause_count: u32,
     ending: AtomicBool,
     bulk_bytes: AtomicU64,
     cold_bytes: AtomicU64,
@@ -87,7 +87,11 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, mixed: &'scope Mixed, add
 
 impl Mixed {
     pub fn slowed_by(slowdown: u32) -> Mixed {
-        Mixed { slowdown, ..Mixed::default() }
+        Mixed { extra_pause_count: slowdown - 1, ..Mixed::default() }
+    }
+
+    fn pause(&self, usual: Duration) {
+        std::thread::sleep(usual * (1 + self.extra_pause_count));
     }
 
     pub fn end(&self) {
@@ -178,7 +182,7 @@ fn bulk(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(),
         if send(connection, BULK, &[record])? {
             mixed.bulk_bytes.fetch_add(BULK_BATCH_BYTES as u64, Ordering::Relaxed);
         }
-        std::thread::sleep(BULK_PAUSE * mixed.slowdown);
+        mixed.pause(BULK_PAUSE);
     }
     Ok(())
 }
@@ -200,7 +204,7 @@ fn cold(mixed: &Mixed, connection: &mut Connection, _: &mut Rng) -> Result<(), W
             }
             next = after;
         }
-        std::thread::sleep(CHURN_PAUSE * mixed.slowdown);
+        mixed.pause(CHURN_PAUSE);
     }
     Ok(())
 }
@@ -219,7 +223,7 @@ fn compacted(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Resul
         if send(connection, COMPACTED, &[record])? {
             mixed.last.lock().unwrap_or_else(PoisonError::into_inner).insert(key, number);
         }
-        std::thread::sleep(SMALL_PAUSE * mixed.slowdown);
+        mixed.pause(SMALL_PAUSE);
     }
     Ok(())
 }
@@ -231,7 +235,7 @@ fn topics(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(
         let record = NewRecord { value: Some(vec![7; 1_000].into()), timestamp_ms: now_ms(), ..NewRecord::default() };
         send(connection, &name, &vec![record; rng.within(1..20) as usize])?;
         connection.delete_topic(&name)?;
-        std::thread::sleep(CHURN_PAUSE * mixed.slowdown);
+        mixed.pause(CHURN_PAUSE);
     }
     Ok(())
 }
@@ -256,7 +260,7 @@ fn members(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<
             Err(WireError::Refused { .. }) => {}
             Err(error) => return Err(error),
         }
-        std::thread::sleep(CHURN_PAUSE * mixed.slowdown);
+        mixed.pause(CHURN_PAUSE);
     }
     Ok(())
 }
