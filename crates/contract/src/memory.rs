@@ -286,6 +286,11 @@ impl ClientMemory {
         self.requester(&self.owner()).refused(object, setting, outcome);
     }
 
+    /// See [`Requester::asked_to_reconnect`].
+    pub fn asked_to_reconnect(&self, reason: &str) {
+        self.requester(&self.owner()).asked_to_reconnect(reason);
+    }
+
     /// Counts work that the size of the input does not reveal, such as an inflated body or an expanded alias.
     #[inline]
     pub fn spend(&self, work_bytes: usize) {

@@ -246,7 +246,9 @@ pub enum Event {
 pub enum Close {
     /// The client left in the way that the protocol prescribes.
     Done,
-    /// The broker ended the session. The text goes to the log.
+    /// A shard or a partition has moved, and the client can go on only with a new connection. The text goes to the log.
+    Reconnect(String),
+    /// The broker ended the session. The text goes to the log as a warning.
     Fault(String),
 }
 

@@ -366,7 +366,7 @@ impl Session {
         if matches!(reply, Reply::Published(Err(_))) && contract::is_outage(catalog, &reply) {
             // Pipelined batches would reach the next owner ahead of this batch's retry. Sequence numbers do not prevent
             // that for a producer that the partition does not know yet. After a reconnect the client resends in order.
-            self.close("a batch was in flight while its shard lost its owner".to_owned());
+            self.ask_to_reconnect("a batch was in flight while its shard lost its owner");
         }
         self.step(now, catalog, at, |running, cx| running.reply(cx, part, reply));
         self.advance(now, catalog);
@@ -433,6 +433,10 @@ impl Session {
 
     fn close(&mut self, reason: String) {
         self.closing.get_or_insert(Close::Fault(reason));
+    }
+
+    fn ask_to_reconnect(&mut self, reason: &str) {
+        self.closing.get_or_insert_with(|| Close::Reconnect(reason.to_owned()));
     }
 
     /// Updates the deadline of the partly received request.
@@ -598,6 +602,10 @@ impl Session {
                 (Some(frame), error_code)
             }
             Outcome::Silent => (None, 0),
+            Outcome::Reconnect(reason) => {
+                self.ask_to_reconnect(reason);
+                (None, 0)
+            }
             Outcome::Close(reason) => {
                 self.close(reason);
                 (None, 0)

@@ -137,7 +137,7 @@ impl Client {
             let before = self.input.len();
             let catalog = self.kernel.catalog();
             self.session.handle_input(self.now, &catalog, &mut self.input);
-            if let Some(Close::Fault(reason)) = self.session.poll_close() {
+            if let Some(Close::Reconnect(reason) | Close::Fault(reason)) = self.session.poll_close() {
                 self.closed = Some(reason);
             }
             let mut moved = self.input.len() != before;

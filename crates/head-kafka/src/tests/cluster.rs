@@ -3,7 +3,7 @@
 
 use super::client::{Client, batch_of, produce_request, text};
 use super::fetch::{fetch, reads, row, rows, session};
-use contract::{Event, Session};
+use contract::{Close, Event, Session};
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeLogDirsRequest, FetchRequest, FindCoordinatorRequest, ListGroupsRequest,
     MetadataRequest, ProduceResponse,
@@ -146,7 +146,7 @@ fn no_batch_follows_a_batch_that_was_lost_with_its_shard() {
     client.kernel.instead.push_back(Reply::Published(Err(PublishError::LogFailed)));
     assert_eq!(produce(&mut client, 9).responses[0].partition_responses[0].error_code, 7);
     client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["next"]))));
-    assert!(client.closed.is_some());
+    assert!(matches!(client.session.poll_close(), Some(Close::Reconnect(_))));
     assert_eq!(client.high_watermark("t", 0), 0);
 }
 
@@ -163,7 +163,7 @@ fn no_batch_overtakes_a_redirected_batch_when_the_leader_changes_again() {
         assert_eq!(client.call(9, &request(0)).responses[0].partition_responses[0].error_code, NOT_LEADER);
         assign(&mut client, next_owner);
         client.send(9, &request(1));
-        assert!(client.closed.is_some());
+        assert!(matches!(client.session.poll_close(), Some(Close::Reconnect(_))));
         assert_eq!(client.high_watermark("t", 0), 1);
     }
 }
@@ -195,5 +195,5 @@ fn after_a_partitions_move_only_a_batch_that_a_retry_could_reorder_is_forwarded(
     assert_eq!((refused.error_code, refused.current_leader.leader_id.0), (NOT_LEADER, 1));
     move_to(&client, 0);
     client.send(10, &request(2));
-    assert!(client.closed.is_some());
+    assert!(matches!(client.session.poll_close(), Some(Close::Reconnect(_))));
 }

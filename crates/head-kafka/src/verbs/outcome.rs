@@ -15,6 +15,8 @@ pub enum Outcome {
     Silent,
     /// Close the connection.
     Close(String),
+    /// Close the connection, although the client has made no mistake.
+    Reconnect(&'static str),
 }
 
 /// The first step of a verb. `R` is the state that the verb keeps until its replies arrive.

@@ -234,7 +234,7 @@ impl Running {
 
     fn outcome(&self, cx: &Cx<'_>) -> Outcome {
         if self.must_reconnect {
-            return Outcome::Close("a partition's leader changed again after a redirected batch".to_owned());
+            return Outcome::Reconnect("a partition's leader changed again after a redirected batch");
         }
         let partitions = self.response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let error_code = first_error(partitions.map(|partition| partition.error_code));

@@ -50,7 +50,9 @@ impl Inside {
             return self.local.flush();
         }
         match self.session.poll_close() {
-            Some(Close::Fault(why)) => return Err(format!("the local broker ended the bridge's session: {why}")),
+            Some(Close::Reconnect(why) | Close::Fault(why)) => {
+                return Err(format!("the local broker ended the bridge's session: {why}"));
+            }
             Some(Close::Done) => return Err("the local broker ended the bridge's session".to_owned()),
             None => {}
         }

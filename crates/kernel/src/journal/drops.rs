@@ -33,7 +33,7 @@ impl Journal {
         }
         let Some(partition) = self.state.partitions.get(id).filter(|partition| !partition.has_left) else {
             self.drops.total.add(reason, count);
-            return refusal::dropped(format_args!("partition {}", id.0), reason.as_str(), reason.setting(), count);
+            return refusal::dropped(format_args!("partition {}", id.0), reason, reason.setting(), count);
         };
         if let Some(live) = &partition.queue {
             let namespace = live.namespace;
@@ -75,8 +75,8 @@ impl Journal {
         self.drops.total.add(reason, count);
         if count > 0 && id.is_none_or(|id| self.drops.add(id, reason, count)) {
             match self.state.published_access.namespace_name(namespace) {
-                Some(vhost) => refusal::dropped(format_args!("{object} in {vhost}"), reason.as_str(), setting, count),
-                None => refusal::dropped(object, reason.as_str(), setting, count),
+                Some(vhost) => refusal::dropped(format_args!("{object} in {vhost}"), reason, setting, count),
+                None => refusal::dropped(object, reason, setting, count),
             }
         }
     }

@@ -9,6 +9,7 @@
 //!
 //! Invariant: a client cannot forge or inflate a line. The log escapes all texts, and cuts the texts of a refusal.
 
+use crate::telemetry::drops::DropReason;
 use core::fmt::{self, Display, Write};
 use core::net::IpAddr;
 use std::collections::BTreeMap;
@@ -78,6 +79,23 @@ impl Requester<'_> {
         );
     }
 
+    /// Reports a connection that the broker has closed so that the client connects again. The line is no warning,
+    /// because a planned move has this effect too, and a failure of a node has a warning of its own.
+    #[cold]
+    pub fn asked_to_reconnect(&self, reason: &str) {
+        tracing::info!(
+            target: TARGET,
+            user = self.user.map(cut),
+            vhost = self.vhost.map(cut),
+            address = self.address.map(tracing::field::display),
+            protocol = self.protocol,
+            object = "a connection",
+            setting = "reconnect",
+            "closed: {}",
+            cut(reason).replace(char::is_control, " "),
+        );
+    }
+
     /// Writes the audit line of a change. The node also stores the line in the audit log.
     ///
     /// The line follows the decision, so a crash before the next sync can undo the change and leave the line.
@@ -130,10 +148,16 @@ impl Requester<'_> {
 
 /// Reports that `count` acknowledged messages left `object`, such as `queue orders`, without reaching a consumer.
 ///
-/// `reason` is one word, such as `expired`. `setting` names the setting or argument that decides.
+/// `setting` names the setting or argument that decides. Only a [loss](DropReason::is_loss) is a warning, because an
+/// operator has nothing to do about a purge or an expiry that somebody has asked for.
 #[cold]
-pub fn dropped(object: impl Display, reason: &'static str, setting: &'static str, count: u64) {
-    tracing::warn!(target: TARGET, object = cut(object), reason, count, setting, "the broker drops messages");
+pub fn dropped(object: impl Display, reason: DropReason, setting: &'static str, count: u64) {
+    const MESSAGE: &str = "the broker drops messages";
+    if reason.is_loss() {
+        tracing::warn!(target: TARGET, object = cut(object), reason = reason.as_str(), count, setting, "{MESSAGE}");
+    } else {
+        tracing::info!(target: TARGET, object = cut(object), reason = reason.as_str(), count, setting, "{MESSAGE}");
+    }
 }
 
 /// Formats at most [`TEXT_BYTES_MAX`] of a value.

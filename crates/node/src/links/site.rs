@@ -77,6 +77,11 @@ pub(super) fn dial(runner: Runner) -> Running {
             )),
             Closed::Evicted => Err("the node has closed the link's connection for lack of memory".to_owned()),
             Closed::Socket(error) => Err(lost(error)),
+            // The session has reported the reason, so the link's status shows it until a new connection works.
+            Closed::Reconnect(why) => {
+                tracing::info!(link = runner.definition().name, why, "a link connects again");
+                Ok(())
+            }
             Closed::Fault(why) => Err(why),
         }
     })

@@ -267,6 +267,10 @@ impl AdmissionGuard {
                 metrics.closed(CloseReason::Lost);
                 tracing::debug!(%peer, %error, "connection lost");
             }
+            End::Reconnect(reason) => {
+                metrics.closed(CloseReason::Done);
+                self.entrant.memory.asked_to_reconnect(&reason);
+            }
             End::Fault(reason) => {
                 metrics.closed(CloseReason::Fault);
                 self.entrant.memory.refused("a connection", "protocol", format_args!("closed: {reason}"));

@@ -108,6 +108,8 @@ pub enum End {
     Visits,
     /// The socket failed.
     Socket(io::Error),
+    /// See [`Close::Reconnect`].
+    Reconnect(String),
     /// A protocol violation or timeout.
     Fault(String),
 }
@@ -253,7 +255,7 @@ impl<S: Stream> Connection<S> {
             }
             return None;
         }
-        let has_said_all = self.output.is_empty() && matches!(end, End::Closed | End::Fault(_));
+        let has_said_all = self.output.is_empty() && matches!(end, End::Closed | End::Reconnect(_) | End::Fault(_));
         has_said_all.then_some(self.stream)
     }
 
@@ -669,6 +671,7 @@ impl<S: Stream> Connection<S> {
         {
             let end = match over {
                 Close::Done => End::Closed,
+                Close::Reconnect(reason) => End::Reconnect(reason),
                 Close::Fault(reason) => End::Fault(reason),
             };
             self.closing = Some((end, now.mono_us + CLOSE_FLUSH_US));

@@ -12,7 +12,7 @@ use super::link::{Bounds, Link, LinkHandler};
 use super::requests;
 use crate::bucket::replica::Replica;
 use bytes::Bytes;
-use cluster::members::{Message, Profile, View};
+use cluster::members::{Message, NodeState, Profile, View};
 use kernel::telemetry::refusal::Requester;
 use model::NodeId;
 use ops::Metrics;
@@ -21,6 +21,7 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
@@ -62,6 +63,8 @@ pub struct Mesh {
     wiring: Wiring,
     peers: Mutex<HashMap<NodeId, Peer>>,
     peer_added: Notify,
+    /// The peers close their connections to a node that has left, and would take its next call for an intruder's.
+    has_left: AtomicBool,
     /// A link holds its lock from `up` to `down`, so the links of two processes with one id cannot overlap.
     turns: Mutex<HashMap<(NodeId, Lane), PeerLock>>,
 }
@@ -107,14 +110,21 @@ impl ClusterPort {
 
 impl Mesh {
     pub fn start(wiring: Wiring, listener: ClusterPort) -> Arc<Mesh> {
-        let mesh =
-            Arc::new(Mesh { wiring, peers: Mutex::default(), peer_added: Notify::new(), turns: Mutex::default() });
+        let mesh = Arc::new(Mesh {
+            wiring,
+            peers: Mutex::default(),
+            peer_added: Notify::new(),
+            has_left: AtomicBool::new(false),
+            turns: Mutex::default(),
+        });
         tokio::spawn(mesh.clone().accept(listener));
         mesh
     }
 
     /// Connects to the running peers of `view`, and disconnects from all other processes.
     pub fn follow(self: &Arc<Mesh>, view: &View) {
+        let own = view.nodes.get(&self.wiring.local);
+        self.has_left.store(own.is_some_and(|own| own.state == NodeState::Left), Ordering::Relaxed);
         let running = view.nodes.iter().filter(|(id, node)| **id != self.wiring.local && node.state.is_running());
         let mut peers = self.peers.lock();
         peers.retain(|id, peer| running.clone().any(|(other, node)| other == id && node.profile == peer.profile));
@@ -147,7 +157,7 @@ impl Mesh {
     }
 
     async fn dial(self: Arc<Mesh>, peer: NodeId, profile: Arc<Profile>, lane: Lane) {
-        loop {
+        while !self.has_left.load(Ordering::Relaxed) {
             let stream = self.connect(peer, &profile, lane).await;
             let link = self.link(peer, lane);
             if lane == Lane::Beats {
@@ -208,6 +218,10 @@ impl Mesh {
             }
             Err(error) => {
                 self.wiring.metrics.cluster.refusals.add(1);
+                // A node that stops and a load balancer's health check both hang up, and nobody has refused them.
+                if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+                    return tracing::debug!(%address, %error, "a caller of the cluster port hung up");
+                }
                 let caller = Requester { address: Some(address.ip()), ..Requester::default() };
                 caller.refused("the cluster port", "cluster membership", format_args!("refused: {error}"));
             }

@@ -118,7 +118,7 @@ pub struct QuotaMetrics {
 /// Why a client's connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The client disconnected, or the node stopped.
+    /// The client disconnected, the node stopped, or a shard moved.
     Done = 0,
     /// The socket failed.
     Lost = 1,

@@ -294,7 +294,7 @@ impl Sender {
     /// Finds the positions of one shard's partitions. A shard that does not answer stalls only those.
     async fn resume(&mut self, partitions: &[(ShardId, PartitionId)]) -> Result<(), Halt> {
         let (mut found, why) = match ancestries(&self.link, partitions.to_vec()).await {
-            Err(Halt::Fault(why)) => (BTreeMap::new(), why),
+            Err(Halt::Reconnect(why) | Halt::Fault(why)) => (BTreeMap::new(), why),
             found => (found?, "the partition is gone, or the link's user may not read the topic".to_owned()),
         };
         let mut ids = BTreeMap::new();

@@ -5,7 +5,7 @@
 //!
 //! The accepting site tells nothing about itself before the login, except its versions of the protocol.
 
-use super::link_task::{LinkTask, Sites};
+use super::link_task::{Halt, LinkTask, Sites};
 use crate::definitions::{Definition, Kind, Link, Mirroring};
 use crate::report::harmless;
 use crate::requests::{Answer, Request};
@@ -65,20 +65,20 @@ pub(super) async fn dial(
     Ok(Opened { sites, purpose })
 }
 
-pub(super) async fn accept(link_task: LinkTask, own: Site) -> Result<Opened, String> {
+pub(super) async fn accept(link_task: LinkTask, own: Site) -> Result<Opened, Halt> {
     let Frame::Hello(hello @ Hello { magic: MAGIC, .. }) = next(&link_task).await else {
-        return Err(UNAUTHENTICATED.to_owned());
+        return Err(Halt::fault(UNAUTHENTICATED));
     };
     let own_max = link_task.version_max();
-    let version = common_version(&hello, own_max)?;
+    let version = common_version(&hello, own_max).map_err(Halt::fault)?;
     link_task.change(|common| (common.offered_version, common.version) = (own_max, version));
-    log_in(&link_task, hello).await?;
-    link_task.catalog().format().require(Format::V4, "a link between sites")?;
+    log_in(&link_task, hello).await.map_err(Halt::fault)?;
+    link_task.catalog().format().require(Format::V4, "a link between sites").map_err(Halt::fault)?;
     send(&link_task, &Frame::Welcome { version, site: own.clone() });
     let Frame::Open(Open { site, namespace, name, purpose }) = next(&link_task).await else {
-        return Err(UNAUTHENTICATED.to_owned());
+        return Err(Halt::fault(UNAUTHENTICATED));
     };
-    let sites = pair(own, site)?;
+    let sites = pair(own, site).map_err(Halt::fault)?;
     let kind = match purpose.clone() {
         Purpose::Mirror(mirroring) => Kind::Mirror(mirroring),
         Purpose::Copy(copying) => Kind::Copy(copying),
@@ -90,12 +90,15 @@ pub(super) async fn accept(link_task: LinkTask, own: Site) -> Result<Opened, Str
     let link = match Answer::link(reply) {
         Ok(shown) => shown.link,
         Err(crate::requests::Refusal::Denied) => {
-            return Err("a mirror changes roles and users; give the link's user the tag administrator".to_owned());
+            return Err(Halt::fault("a mirror changes roles and users; give the link's user the tag administrator"));
         }
-        Err(refusal) => return Err(format!("the link cannot be stored here: {refusal}")),
+        Err(refusal) => return Err(Halt::refused("the link cannot be stored here", &refusal)),
     };
     if link.is_paused {
-        return Err(format!("the link is paused here; run `polylog link resume {}` here", link.definition.name));
+        return Err(Halt::Fault(format!(
+            "the link is paused here; run `polylog link resume {}` here",
+            link.definition.name
+        )));
     }
     link_task.change(|common| common.link = Some(link));
     Ok(Opened { sites, purpose })

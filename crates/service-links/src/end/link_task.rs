@@ -84,6 +84,8 @@ pub(crate) enum Phase {
 pub(crate) enum Halt {
     /// A site status has changed, so the sites must decide again which site leads.
     Outdated,
+    /// A shard has moved or restarted, or has forgotten this connection's rounds. A new connection mends that.
+    Reconnect(String),
     /// The connection must end. A sentence for the operator, without its full stop.
     Fault(String),
 }
@@ -326,6 +328,12 @@ fn set(texts: &mut BTreeMap<&'static str, String>, subject: &'static str, text: 
 impl Halt {
     pub fn fault(why: impl ToString) -> Halt {
         Halt::Fault(why.to_string())
+    }
+
+    /// The coordinator of links has refused a request, with this `effect`.
+    pub fn refused(effect: &str, refusal: &Refusal) -> Halt {
+        let why = format!("{effect}: {refusal}");
+        if matches!(refusal, Refusal::Unavailable) { Halt::Reconnect(why) } else { Halt::Fault(why) }
     }
 
     fn unrecorded(refusal: &Refusal) -> Halt {

@@ -75,6 +75,7 @@ enum Done {
 enum Ending {
     /// An operator of this site has asked for the end.
     Asked(String),
+    Reconnect(String),
     Fault(String),
 }
 
@@ -83,7 +84,9 @@ impl End {
     pub fn dial(peer: &Peer, site: Site, ctx: Arc<Ctx>, link: Link, password: Option<String>) -> End {
         let mut end = End::new(peer, ctx);
         end.common.lock().link = Some(link.clone());
-        end.spawn(|link_task| async move { Done::of_greeting(greeting::dial(link_task, site, link, password).await) });
+        end.spawn(|link_task| async move {
+            Done::of_greeting(greeting::dial(link_task, site, link, password).await.map_err(Halt::Fault))
+        });
         end
     }
 
@@ -179,10 +182,11 @@ impl End {
     /// Tells the other end the reason, and closes.
     fn end(&mut self, ending: Ending) {
         if self.close.is_none() {
-            let (Ending::Asked(why) | Ending::Fault(why)) = &ending;
+            let (Ending::Asked(why) | Ending::Reconnect(why) | Ending::Fault(why)) = &ending;
             self.common.lock().exchange.send_last(&Frame::Bye(why.clone()));
             self.close = Some(match ending {
                 Ending::Asked(_) => Close::Done,
+                Ending::Reconnect(why) => Close::Reconnect(why),
                 Ending::Fault(why) => Close::Fault(why),
             });
         }
@@ -223,15 +227,16 @@ impl End {
 }
 
 impl Done {
-    fn of_greeting(outcome: Result<Opened, String>) -> Done {
-        outcome.map_or_else(|why| Done::Ended(Ending::Fault(why)), Done::Opened)
+    fn of_greeting(outcome: Result<Opened, Halt>) -> Done {
+        outcome.map_or_else(|halt| Done::of(Err(halt)), Done::Opened)
     }
 
     fn of(Err(halt): Result<Infallible, Halt>) -> Done {
-        Done::Ended(Ending::Fault(match halt {
-            Halt::Fault(why) => why,
-            Halt::Outdated => "the vhost has changed its role".to_owned(),
-        }))
+        Done::Ended(match halt {
+            Halt::Fault(why) => Ending::Fault(why),
+            Halt::Reconnect(why) => Ending::Reconnect(why),
+            Halt::Outdated => Ending::Reconnect("the vhost has changed its role".to_owned()),
+        })
     }
 }
 
@@ -310,7 +315,7 @@ impl Session for End {
             }
             Event::Disconnect(reason) => self.end(Ending::Fault(reason.to_string())),
             // The shard has forgotten this end's watches and rounds.
-            Event::ShardLost(shard) => self.end(Ending::Fault(format!("shard {} has changed its node", shard.0))),
+            Event::ShardLost(shard) => self.end(Ending::Reconnect(format!("shard {} has changed its node", shard.0))),
             Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
         }
         self.run();
@@ -343,7 +348,7 @@ impl Session for End {
         let Some(link) = &common.link else { return Vec::new() };
         let report = match &self.close {
             Some(Close::Done) => Report::default(),
-            Some(Close::Fault(why)) => Report::broken(why),
+            Some(Close::Reconnect(why) | Close::Fault(why)) => Report::broken(why),
             None if matches!(self.stage, Stage::Greeting) => Report::broken(greeting::UNAUTHENTICATED),
             None => Report::broken("the connection to the other site broke"),
         };

@@ -66,6 +66,9 @@ impl Pending {
                 Err(MirrorError::Overloaded { .. })
                 | Ok(mirror::Answer::State(Err(state::Error::Busy)))
                 | Ok(mirror::Answer::Logs(Err(logs::Error::Unconfirmed))) => {}
+                Err(error @ (MirrorError::NotOwner | MirrorError::LogFailed)) => {
+                    return Err(Halt::Reconnect(error.to_string()));
+                }
                 answer => return answer.map_err(Halt::fault),
             }
             retry.pause(link, &format!("shard {} is still busy", self.shard.0)).await?;
@@ -82,6 +85,7 @@ impl Pending {
 
     pub async fn state_answer(self, link: &LinkTask) -> Result<state::Answer, Halt> {
         match self.answer(link).await? {
+            mirror::Answer::State(Err(error @ state::Error::OutOfStep(_))) => Err(Halt::Reconnect(error.to_string())),
             mirror::Answer::State(answer) => answer.map_err(Halt::fault),
             _ => Err(Halt::unfitting()),
         }

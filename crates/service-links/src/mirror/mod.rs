@@ -29,7 +29,8 @@ const ROLES: &str = "roles";
 /// Takes this site's steps for as long as the connection lasts.
 pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) -> Result<Infallible, Halt> {
     let other_id = sites.other.id.to_string();
-    let Answer::Progress(progress) = link.run(Change::Progress).await.map_err(Halt::fault)? else {
+    let refused = |refusal| Halt::refused("the mirror cannot begin", &refusal);
+    let Answer::Progress(progress) = link.run(Change::Progress).await.map_err(refused)? else {
         return Err(Halt::unfitting());
     };
     let mut has_met = progress.get(MET) == Some(&other_id);
@@ -50,7 +51,7 @@ pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) 
             require_empty(&link).await?;
         }
         if !has_met && !matches!(step, Step::Wait | Step::Split | Step::Refuse(_)) {
-            link.run(Change::Meet(other_id.clone())).await.map_err(Halt::fault)?;
+            link.run(Change::Meet(other_id.clone())).await.map_err(refused)?;
             has_met = true;
         }
         show(&link, &meeting, &step);
@@ -63,8 +64,10 @@ pub(crate) async fn conduct(link: LinkTask, sites: Sites, mirroring: Mirroring) 
         match outcome {
             Ok(()) => {}
             // A request fails in many ways while the site status changes under it.
-            Err(Halt::Fault(why)) if asking::site_status(&link).await?.0 == stance(&link).site_status => {
-                return Err(Halt::Fault(why));
+            Err(halt @ (Halt::Reconnect(_) | Halt::Fault(_)))
+                if asking::site_status(&link).await?.0 == stance(&link).site_status =>
+            {
+                return Err(halt);
             }
             Err(_) => {
                 let due_us = link.now().mono_us_after_ms(LOOK_MS);

@@ -148,3 +148,10 @@ fn calls_beyond_the_credit_end_the_connection() {
     feed(&mut end, &[large]);
     assert!(fault(&mut end).contains("credit"));
 }
+
+#[test]
+fn the_move_of_a_shard_ends_a_connection_without_a_fault() {
+    let mut end = dialled(Direction::In);
+    end.handle_event(Now::default(), &Catalog::default(), Event::ShardLost(model::ShardId(0)));
+    assert!(matches!(end.poll_close(), Some(Close::Reconnect(_))));
+}

@@ -86,7 +86,7 @@ fn site_statuses(common: &Common) -> [Option<SiteStatus>; 2] {
 fn reason(halt: Halt) -> String {
     match halt {
         Halt::Outdated => MOVING.to_owned(),
-        Halt::Fault(why) => why,
+        Halt::Reconnect(why) | Halt::Fault(why) => why,
     }
 }
 

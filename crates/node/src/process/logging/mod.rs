@@ -54,7 +54,8 @@ pub async fn renew_limit() {
         }
         let left_out = LIMIT.lock().end_window();
         for (setting, count) in left_out {
-            tracing::warn!(setting, count, "the log left out further refusals in the last minute");
+            // The first reports of that setting have their lines, each at its own level.
+            tracing::info!(setting, count, "the log left out further refusals in the last minute");
         }
     }
 }

@@ -214,3 +214,15 @@ fn closed_outputs_change_no_exit_code() {
         assert_eq!(status.code(), Some(code), "{line}");
     }
 }
+
+#[test]
+fn only_a_drop_that_nobody_has_asked_for_is_a_warning() {
+    let cli = Cli::new();
+    cli.run("queue create short --argument x-max-length=1").ok();
+    for _ in 0..2 {
+        rig::http::call(Some(cli.node.http), "POST /v1/messages", r#"{"key":"short","payload":"m"}"#).unwrap();
+    }
+    cli.run("queue purge short --yes").ok();
+    assert_eq!(cli.node.logged(&[("reason", "overflow")])["level"], "WARN");
+    assert_eq!(cli.node.logged(&[("reason", "purged")])["level"], "INFO");
+}
