@@ -4,6 +4,7 @@
 //! Must not know: the protocol between sites. The end reports to the coordinator and follows its orders by itself.
 
 use super::entrance::{self, Ends};
+use super::supervisor::STEADY_TIME;
 use super::{Runner, Running};
 use crate::net::accept::Shared;
 use crate::net::connection::{Bounds, Connection, End as Closed, Outcome};
@@ -13,6 +14,7 @@ use crate::net::tls::Tls;
 use kernel::mirror::SiteId;
 use model::base64;
 use service_links::{End, Site};
+use std::time::Instant;
 
 const GOODBYE: &str = "the link was paused, changed or deleted here, or has left its node";
 
@@ -63,6 +65,7 @@ pub(super) fn dial(runner: Runner) -> Running {
             std::future::pending::<Outcome>().await
         };
         let mut connection = Box::new(Connection::new(shared.node.clone(), socket, tls, driver, bounds, share));
+        let began = Instant::now();
         let outcome = tokio::select! {
             outcome = connection.run() => outcome,
             outcome = goodbye => outcome,
@@ -77,12 +80,13 @@ pub(super) fn dial(runner: Runner) -> Running {
             )),
             Closed::Evicted => Err("the node has closed the link's connection for lack of memory".to_owned()),
             Closed::Socket(error) => Err(lost(error)),
-            // The session has reported the reason, so the link's status shows it until a new connection works.
-            Closed::Reconnect(why) => {
+            // One reconnect of a steady link is routine. If the next connection ends early too, the cause lasts, and
+            // the supervisor must warn of it.
+            Closed::Reconnect(why) if began.elapsed() > STEADY_TIME => {
                 tracing::info!(link = runner.definition().name, why, "a link connects again");
                 Ok(())
             }
-            Closed::Fault(why) => Err(why),
+            Closed::Reconnect(why) | Closed::Fault(why) => Err(why),
         }
     })
 }

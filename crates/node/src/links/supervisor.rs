@@ -24,7 +24,7 @@ use tokio::sync::watch;
 /// A change through another node reaches the supervisor within this time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After an attempt of this length, the waits begin again at the shortest wait.
-const STEADY_TIME: Duration = Duration::from_secs(10);
+pub(super) const STEADY_TIME: Duration = Duration::from_secs(10);
 /// A stopped link between sites has this long to tell the other site why it ends.
 const GOODBYE_TIME: Duration = Duration::from_secs(1);
 /// A stopped link of queues has this long to settle its messages in flight, which would otherwise arrive twice.

@@ -157,8 +157,7 @@ impl Mesh {
     }
 
     async fn dial(self: Arc<Mesh>, peer: NodeId, profile: Arc<Profile>, lane: Lane) {
-        while !self.has_left.load(Ordering::Relaxed) {
-            let stream = self.connect(peer, &profile, lane).await;
+        while let Some(stream) = self.connect(peer, &profile, lane).await {
             let link = self.link(peer, lane);
             if lane == Lane::Beats {
                 self.with_peer(peer, &profile.fingerprint, |peer| peer.beats = Some(link.clone()));
@@ -168,13 +167,14 @@ impl Mesh {
         }
     }
 
-    async fn connect(&self, peer: NodeId, profile: &Profile, lane: Lane) -> Stream {
+    /// Tries until it succeeds, or until this node has left the cluster.
+    async fn connect(&self, peer: NodeId, profile: &Profile, lane: Lane) -> Option<Stream> {
         let mut wait = RETRY_FIRST;
         let mut warn_at = Instant::now() + WARN_FIRST;
-        loop {
+        while !self.has_left.load(Ordering::Relaxed) {
             let dialing = self.wiring.credentials.dial(self.wiring.local, lane, profile);
             let error = match in_time(dialing).await {
-                Ok(stream) => return stream,
+                Ok(stream) => return Some(stream),
                 Err(error) => error,
             };
             if error.kind() == io::ErrorKind::ConnectionRefused && lane == Lane::Beats {
@@ -190,6 +190,7 @@ impl Mesh {
             sleep(wait).await;
             wait = RETRY_MAX.min(wait * 2);
         }
+        None
     }
 
     async fn accept(self: Arc<Mesh>, listener: ClusterPort) {

@@ -13,6 +13,7 @@ use audit::AuditOutcome;
 use kernel::telemetry::refusal;
 use limit::{Limit, Report, WINDOW};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::sync::LazyLock;
 use tracing::{Event, Metadata, Subscriber};
@@ -21,7 +22,9 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// The limit is global because the subscriber is global.
-static LIMIT: LazyLock<Mutex<Limit>> = LazyLock::new(Mutex::default);
+static WARN_LIMIT: LazyLock<Mutex<Limit>> = LazyLock::new(Mutex::default);
+/// Reports below a warning have a limit of their own, so that they cannot use up the lines of warnings.
+static INFO_LIMIT: LazyLock<Mutex<Limit>> = LazyLock::new(Mutex::default);
 
 /// The subscriber reads the level when a line of code first logs, and again after each change.
 static LEVEL: Mutex<LevelFilter> = Mutex::new(LevelFilter::INFO);
@@ -52,9 +55,11 @@ pub async fn renew_limit() {
         if count > 0 {
             tracing::info!(count, "the log left out further new queues, exchanges and bindings in the last minute");
         }
-        let left_out = LIMIT.lock().end_window();
-        for (setting, count) in left_out {
-            // The first reports of that setting have their lines, each at its own level.
+        let [warnings, others] = [&WARN_LIMIT, &INFO_LIMIT].map(|limit| limit.lock().end_window());
+        for (setting, count) in warnings {
+            tracing::warn!(setting, count, "the log left out further refusals in the last minute");
+        }
+        for (setting, count) in others {
             tracing::info!(setting, count, "the log left out further refusals in the last minute");
         }
     }
@@ -62,7 +67,11 @@ pub async fn renew_limit() {
 
 /// The number of refusals, denials and drops since the start, by the setting that decided.
 pub fn refusal_counts() -> Vec<(String, u64)> {
-    LIMIT.lock().totals()
+    let mut counts = BTreeMap::from_iter(WARN_LIMIT.lock().totals());
+    for (setting, count) in INFO_LIMIT.lock().totals() {
+        *counts.entry(setting).or_default() += count;
+    }
+    counts.into_iter().collect()
 }
 
 struct Limiter;
@@ -83,7 +92,8 @@ impl<S: Subscriber> Layer<S> for Limiter {
             refusal::TARGET => {
                 let mut report = Report::default();
                 event.record(&mut report);
-                audit::WAITING.track(event) != AuditOutcome::Own && LIMIT.lock().admits(&report)
+                let limit = if *event.metadata().level() <= LevelFilter::WARN { &WARN_LIMIT } else { &INFO_LIMIT };
+                audit::WAITING.track(event) != AuditOutcome::Own && limit.lock().admits(&report)
             }
             _ => return true,
         };
