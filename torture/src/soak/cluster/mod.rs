@@ -131,8 +131,8 @@ fn start_machines(program: &Path, folder: &Path, store: &Store) -> Outcome<Machi
     let machines = Machines::with_plain_disks(plan)?;
     let tables = format!("s3://{BUCKET}/tables");
     machines.nodes.set(&[("SQL_ENABLED", "true"), ("TABLES_URL", &tables), ("INVENTORY_CHECK_MS", "1m")]);
-    // A cache that still fills after the warm-up looks like a leak, and would hide a real one.
-    machines.nodes.set(&[("TIER_CACHE_BYTES_MAX", "32MiB")]);
+    // A cache or a bounded log that still fills after the warm-up looks like a leak, and would hide a real one.
+    machines.nodes.set(&[("TIER_CACHE_BYTES_MAX", "32MiB"), ("TRACE_BYTES_MAX", "4MiB"), ("AUDIT_BYTES_MAX", "2MiB")]);
     machines.start(&FOUNDERS)?;
     machines.nodes.wait_ready()?;
     machines.give_first_shard(LASTING_NODE)?;
