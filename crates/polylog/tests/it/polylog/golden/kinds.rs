@@ -22,47 +22,11 @@ use storage::local::wal::slot::SlotPage;
 use storage::tiered::formats::decode_backup;
 
 /// Kinds that came after the newest release. The next release adds them to `write.txt`, and empties this list.
-const UNRELEASED: &[&str] = &[
-    "logged note KeptTrims 0",
-    "checkpointed note KeptTrims 0",
-    "logged note KeptOffsets 0",
-    "checkpointed note KeptOffsets 0",
-    "logged note Sqs 1",
-    "checkpointed note Sqs 1",
-    "logged note Deduplication 1",
-    "checkpointed note Deduplication 1",
-    "logged note Clock 0",
-    "checkpointed note Clock 0",
-    "logged note CopyHistories 0",
-    "checkpointed note CopyHistories 0",
-    "logged note Openings 0",
-    "checkpointed note Openings 0",
-    "logged note Ancestries 0",
-    "checkpointed note Ancestries 0",
-    "logged note Events 3",
-    "checkpointed note Events 3",
-    "logged note Events 4",
-    "checkpointed note Events 4",
-    "logged note Events 5",
-    "checkpointed note Events 5",
-    "entry 21",
-    "logged note MoveRecords 0",
-    "checkpointed note MoveRecords 0",
-    "logged note MoveStages 0",
-    "checkpointed note MoveStages 0",
-    "logged note OutgoingMoves 0",
-    "checkpointed note OutgoingMoves 0",
-    "logged note IncomingMoves 0",
-    "checkpointed note IncomingMoves 0",
-    "logged note Ownerships 0",
-    "checkpointed note Ownerships 0",
-    "logged note RemoteIndex 0",
-    "checkpointed note RemoteIndex 0",
-    "logged note EpochFloor 0",
-    "checkpointed note EpochFloor 0",
-];
+const UNRELEASED: &[&str] = &[];
+/// Kinds that only an older format writes. The fixtures of 0.2.0 hold them.
+const RETIRED: [&str; 2] = ["logged note Sqs 0", "checkpointed note Sqs 0"];
 /// Kinds that no script can catch, because they last for milliseconds.
-const FLEETING: [&str; 5] = [
+const FLEETING: [&str; 8] = [
     // Only a full disk logs `SegmentsGone`, and the next checkpoint follows at once.
     "entry 20",
     // A stop first completes the purge of a namespace, and the transfers between shards.
@@ -71,6 +35,10 @@ const FLEETING: [&str; 5] = [
     // Only a copy for thousands of queues has these notes, and a stop completes the copy.
     "logged note Fanouts 0",
     "checkpointed note Fanouts 0",
+    // These rows exist only while a partition moves. The log holds the same rows.
+    "checkpointed note MoveStages 0",
+    "checkpointed note OutgoingMoves 0",
+    "checkpointed note IncomingMoves 0",
 ];
 
 pub const COORDINATORS: [CoordinatorNumber; 34] = {
@@ -160,7 +128,7 @@ pub fn pair_kinds(coordinator: CoordinatorNumber) -> Option<&'static [u8]> {
 /// The kinds that the site should hold, and lacks.
 pub fn missing(site: &Site) -> Vec<String> {
     let found = census(site);
-    let is_excused = |kind: &str| UNRELEASED.contains(&kind) || FLEETING.contains(&kind);
+    let is_excused = |kind: &str| UNRELEASED.contains(&kind) || RETIRED.contains(&kind) || FLEETING.contains(&kind);
     every_kind(site.mode).into_iter().filter(|kind| !found.contains(kind) && !is_excused(kind)).collect()
 }
 
