@@ -14,7 +14,7 @@
 name: polylog
 
 x-node: &node
-  image: &image localhost/polylog:0.2.0
+  image: &image localhost/polylog:0.3.0
   read_only: true
   depends_on:
     token: {condition: service_completed_successfully}

@@ -82,6 +82,7 @@ impl Site {
             ("POLYLOG_NODE_ID", "0"),
             ("POLYLOG_WAL_SLOT_BYTES", "1MiB"),
             ("POLYLOG_RETENTION_CHECK_MS", "100ms"),
+            ("POLYLOG_RETENTION_RECOVERABLE_MS", "3h"),
             ("POLYLOG_TIER_COPY_AGE_MAX", "1s"),
             ("POLYLOG_ROCKETMQ_STOP_DELAY_MS", "0"),
             ("POLYLOG_SHUTDOWN_DRAIN_MS", "0"),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The stored formats of replicated storage, which no release has yet.
+//! The stored formats of replicated storage, which came with release 0.3.0.
 //!
 //! `testdata/replica-1/` holds one killed replica in the store's format 1, with its bucket. The objects inside come
 //! from the `local` fixture of 0.2.0. Nobody edits the fixture. A new format gets a folder of its own:
