@@ -313,7 +313,9 @@ mod tests {
             batch[..8].copy_from_slice(&offset.0.to_be_bytes());
             let batch = Bytes::from(batch);
             match lent.and_then(|(slot, pos)| BlockLocation::in_slot(slot, pos)) {
-                Some(place) => writer.push_lent(PARTITION, &batch, place, (offset, offset), 0),
+                Some(place) => {
+                    writer.push_lent(PARTITION, &batch, (place, model::batch::whole_crc(&batch)), (offset, offset), 0)
+                }
                 None => writer.push(PARTITION, &batch, offset, offset, 0),
             }
             batches.push(batch);

@@ -131,7 +131,13 @@ fn place(system: &mut System) {
         for (partition, header, bytes, pos) in &batches {
             let place = BlockLocation::in_slot(number as u32, *pos).expect("a place");
             let offsets = (header.base_offset, Offset(header.next_offset().0 - 1));
-            writer.push_lent(*partition, bytes, place, offsets, header.max_timestamp_ms);
+            writer.push_lent(
+                *partition,
+                bytes,
+                (place, model::batch::whole_crc(bytes)),
+                offsets,
+                header.max_timestamp_ms,
+            );
         }
         files.insert(name, writer.finish().0.concat());
         files.insert(BlobName { kind: BlobKind::Slot, number: u64::from(number as u32), ..name }, slot);

@@ -297,6 +297,17 @@ pub fn patch(batch: &mut [u8], base_offset: Offset, leader_epoch: LeaderEpoch) {
     batch[12..16].copy_from_slice(&leader_epoch.0.to_be_bytes());
 }
 
+/// The CRC-32C of all bytes of one valid batch. It follows from the checksum in the header, so no record is read.
+///
+/// # Panics
+/// If `batch` is shorter than a header.
+pub fn whole_crc(batch: &[u8]) -> u32 {
+    let (prefix, covered) = batch.split_at(CRC_START);
+    let stored = u32::from_be_bytes([prefix[17], prefix[18], prefix[19], prefix[20]]);
+    debug_assert_eq!(stored, crc::crc32c(covered), "a batch was changed without a new checksum");
+    crc::crc32c_combine(crc::crc32c(prefix), stored, covered.len())
+}
+
 /// Replaces the producer epoch of one whole batch. Returns the batch's new checksum.
 ///
 /// # Panics

@@ -273,7 +273,8 @@ fn write(
             && let Some(place) = place(batch)
         {
             let offsets = (batch.base_offset, batch.last_offset());
-            writer.push_lent(partition, &batch.bytes, place, offsets, batch.max_timestamp_ms);
+            let crc = model::batch::whole_crc(&batch.bytes);
+            writer.push_lent(partition, &batch.bytes, (place, crc), offsets, batch.max_timestamp_ms);
             continue;
         }
         let packed = packing::packed(neighbours);

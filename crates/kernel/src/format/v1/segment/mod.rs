@@ -496,7 +496,8 @@ impl SegmentWriter {
         self.add(partition, batch, (base_offset, last_offset), timestamp_ms, None);
     }
 
-    /// Like `push`, for a batch that stays in its WAL slot.
+    /// Like `push`, for a batch that stays in its WAL slot. `crc` is the CRC-32C of all its bytes. The caller derives
+    /// that checksum, so a spill need not read a batch that has long left the processor's cache.
     ///
     /// # Panics
     /// Like `push`, and if `place` is not in a slot.
@@ -504,12 +505,12 @@ impl SegmentWriter {
         &mut self,
         partition: PartitionId,
         batch: &Bytes,
-        place: BlockLocation,
+        (place, crc): (BlockLocation, u32),
         offsets: (Offset, Offset),
         timestamp_ms: i64,
     ) {
         assert!(place.slot().is_some(), "a lent batch must be in a slot");
-        self.add(partition, batch, offsets, timestamp_ms, Some(place));
+        self.add(partition, batch, offsets, timestamp_ms, Some((place, crc)));
     }
 
     fn add(
@@ -518,7 +519,7 @@ impl SegmentWriter {
         batch: &Bytes,
         (base_offset, last_offset): (Offset, Offset),
         timestamp_ms: i64,
-        lent: Option<BlockLocation>,
+        lent: Option<(BlockLocation, u32)>,
     ) {
         assert!(!batch.is_empty() && last_offset >= base_offset, "a batch must not be empty");
         if self.terms.is_full() {
@@ -540,7 +541,7 @@ impl SegmentWriter {
         };
         self.run_ended = false;
         let alone = batch.len() >= ALONE_BYTES || lent.is_some();
-        let place = lent.or_else(|| BlockLocation::own(self.pos)).expect("no segment is that large");
+        let place = lent.map(|(place, _)| place).or(BlockLocation::own(self.pos)).expect("no segment is that large");
         let fits = self.block_from.is_some_and(|from| self.staged.len() - from + batch.len() <= BLOCK_BYTES);
         if new_run || alone || !fits {
             self.close_block();
@@ -577,7 +578,7 @@ impl SegmentWriter {
             open.max_timestamp_ms = open.max_timestamp_ms.max(timestamp_ms);
         }
         if alone && let Some(block) = self.index.blocks.last_mut() {
-            block.crc = crc::crc32c(batch);
+            block.crc = lent.map_or_else(|| crc::crc32c(batch), |(_, crc)| crc);
         }
         self.terms.add(partition, self.index.blocks.len() as u32 - 1, batch);
         if lent.is_some() {

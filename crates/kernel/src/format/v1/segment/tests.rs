@@ -473,7 +473,13 @@ fn write_lent(chunks: &[Chunk]) -> (Vec<u8>, Slots, SegmentIndex) {
         let base = Offset(chunk.base);
         let last = Offset(chunk.last);
         match place {
-            Some(place) => writer.push_lent(partition, &chunk.bytes, place, (base, last), chunk.timestamp_ms),
+            Some(place) => writer.push_lent(
+                partition,
+                &chunk.bytes,
+                (place, crc::crc32c(&chunk.bytes)),
+                (base, last),
+                chunk.timestamp_ms,
+            ),
             None => writer.push(partition, &chunk.bytes, base, last, chunk.timestamp_ms),
         }
     }
@@ -655,7 +661,13 @@ fn overlapping_lent_batches_are_never_indexed() {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     for (offset, pos) in [(0, 5_000), (1, 5_060)] {
         let place = BlockLocation::in_slot(3, pos).unwrap();
-        writer.push_lent(PartitionId(1), &chunk(1, offset, 1, 0, 61).bytes, place, (Offset(offset), Offset(offset)), 0);
+        writer.push_lent(
+            PartitionId(1),
+            &chunk(1, offset, 1, 0, 61).bytes,
+            (place, 0),
+            (Offset(offset), Offset(offset)),
+            0,
+        );
     }
     writer.finish();
 }
@@ -681,7 +693,13 @@ fn a_copy_without_slots_equals_a_segment_that_never_borrowed() {
         let mut writer = SegmentWriter::new(NAME, EPOCH);
         writer.index_terms_of([PartitionId(1), PartitionId(2)].into());
         match lent {
-            Some(place) => writer.push_lent(PartitionId(1), &batch, place, (Offset(0), Offset(0)), 0),
+            Some(place) => writer.push_lent(
+                PartitionId(1),
+                &batch,
+                (place, model::batch::whole_crc(&batch)),
+                (Offset(0), Offset(0)),
+                0,
+            ),
             None => writer.push(PartitionId(1), &batch, Offset(0), Offset(0), 0),
         }
         writer.push(PartitionId(2), &batch, Offset(0), Offset(0), 0);
