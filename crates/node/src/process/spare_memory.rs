@@ -11,6 +11,9 @@
 //! glibc releases small blocks only from the end of a heap. Fragmentation retained 222 MiB after a million short-lived
 //! idempotent producers. `malloc_trim` releases every free page but blocks allocations for some milliseconds. The node
 //! therefore trims only when the process has grown, and either traffic is low or memory is short.
+//!
+//! Bulk load is the exception. Its large frames leave holes in the heap of each thread, which came to as much memory as
+//! the block cache, and its requests take longer than a trim anyway.
 
 use crate::node::Node;
 use crate::process::machine;
@@ -31,6 +34,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PERIOD_CHECKS: u32 = 10;
 /// Most traffic per period that counts as quiet.
 const QUIET_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Least traffic between two checks that counts as bulk load.
+const BULK_BYTES_MIN: u64 = 128 * 1024 * 1024;
+/// A trim takes longer in a larger heap, so under bulk load the process must also have grown by this part.
+const BULK_GROWTH_DIVISOR: u64 = 16;
 /// Least growth that justifies a trim.
 const GROWN_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// A busy thread makes about this much new memory resident in a millisecond.
@@ -87,6 +94,8 @@ struct Watch {
     /// Total traffic at the start of the current period, and the checks since then.
     moved_bytes: u64,
     check_count: u32,
+    /// Total traffic at the last check.
+    checked_moved_bytes: u64,
     /// Lowest resident size since the last trim.
     least_bytes: u64,
     is_pressed: bool,
@@ -122,7 +131,10 @@ impl Watch {
         let ends_quiet_period = self.check_count == 0
             && moved_bytes - std::mem::replace(&mut self.moved_bytes, moved_bytes) <= QUIET_BYTES_MAX;
         self.least_bytes = self.least_bytes.min(resident_bytes);
-        resident_bytes >= self.least_bytes + GROWN_BYTES_MIN && (ends_quiet_period || resident_bytes > self.short_bytes)
+        let grown_bytes = resident_bytes - self.least_bytes;
+        let is_bulk = moved_bytes - std::mem::replace(&mut self.checked_moved_bytes, moved_bytes) >= BULK_BYTES_MIN;
+        let has_grown_in_bulk = is_bulk && grown_bytes >= self.least_bytes / BULK_GROWTH_DIVISOR;
+        grown_bytes >= GROWN_BYTES_MIN && (ends_quiet_period || has_grown_in_bulk || resident_bytes > self.short_bytes)
     }
 
     /// Returns the news for the shards. Pressure is repeated, because the node may have gained a shard.
@@ -164,20 +176,29 @@ mod tests {
         };
         assert_eq!(trims(None, 0, 40), 1, "startup leaves free memory behind");
         assert_eq!(trims(Some(30), 1, 50), 0, "the growth is too small");
-        assert_eq!(trims(None, 500, 400), 0, "traffic is high");
-        assert_eq!(trims(None, 510, 400), 1);
-        assert_eq!(trims(Some(200), 511, 200), 0, "no growth since the last trim");
-        assert_eq!(trims(None, 512, 100), 0);
-        assert_eq!(trims(None, 513, 140), 1, "growth counts from the lowest size");
+        assert_eq!(trims(None, 100, 400), 0, "traffic is high");
+        assert_eq!(trims(None, 110, 400), 1);
+        assert_eq!(trims(Some(200), 111, 200), 0, "no growth since the last trim");
+        assert_eq!(trims(None, 112, 100), 0);
+        assert_eq!(trims(None, 113, 140), 1, "growth counts from the lowest size");
+    }
+
+    #[test]
+    fn a_node_under_bulk_load_trims_once_it_has_grown_in_proportion_to_its_size() {
+        let trims = [(400, 431), (400, 432), (1_600, 1_699), (1_600, 1_700)].map(|(least_mib, resident_mib)| {
+            let mut watch = Watch { least_bytes: least_mib * MIB, ..Watch::new(8_000 * MIB, 0) };
+            watch.should_trim(BULK_BYTES_MIN, resident_mib * MIB)
+        });
+        assert_eq!(trims, [false, true, false, true]);
     }
 
     #[test]
     fn a_busy_node_near_its_limit_trims_at_once_and_is_pressed_until_its_cache_fits() {
         let mut watch = Watch::new(800 * MIB, 50 * MIB);
-        assert!(!watch.should_trim(500 * MIB, 700 * MIB));
-        assert!(watch.should_trim(1_000 * MIB, 701 * MIB));
+        assert!(!watch.should_trim(50 * MIB, 700 * MIB));
+        assert!(watch.should_trim(100 * MIB, 701 * MIB));
         watch.least_bytes = 701 * MIB;
-        assert!(!watch.should_trim(1_500 * MIB, 710 * MIB), "a trim that has freed nothing is not repeated");
+        assert!(!watch.should_trim(150 * MIB, 710 * MIB), "a trim that has freed nothing is not repeated");
         let news = [700, 701, 651, 650, 690].map(|resident_mib| watch.judge_pressure(resident_mib * MIB));
         assert_eq!(news, [None, Some(true), Some(true), Some(false), None]);
     }
