@@ -100,7 +100,8 @@ impl SessionRunner {
         let mut is_served = self.shared.node.shards[self.shard.0 as usize].is_served.subscribe();
         while is_served.wait_for(|is_served| *is_served).await.is_ok() && !*self.shared.stop.borrow() {
             match tokio::spawn(self.clone().run(is_served.clone())).await {
-                Ok(Close::Done | Close::Reconnect(_)) => {}
+                Ok(Close::Done) => {}
+                Ok(Close::Reconnect(why)) => tracing::info!(shard = self.shard.0, why, "a service starts again"),
                 Ok(Close::Fault(why)) => tracing::warn!(shard = self.shard.0, why, "a service starts again"),
                 Err(_) => self.shared.node.metrics.connection_panics.add(1),
             }
