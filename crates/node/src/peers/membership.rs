@@ -416,7 +416,7 @@ fn log_changes(old: &View, new: &View) {
             NodeState::Isolated => {
                 tracing::warn!(%address, "node {id} lacks links to other nodes, and gives up its shards")
             }
-            NodeState::Dead => tracing::warn!(%address, "node {id} is dead: its beats and its puts have stopped"),
+            NodeState::Dead => tracing::warn!(%address, "node {id} is dead: it sends no heartbeat and writes nothing"),
         }
     }
 }

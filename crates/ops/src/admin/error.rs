@@ -4,10 +4,15 @@
 //! Owns: the translation of the kernel's errors. Must not know: status codes and exit codes.
 
 use crate::text::counted;
-use kernel::api::error::{AlterError, CoordinatorError, DeclareError, DeleteError, LocateError, ReadError, TrimError};
+use kernel::api::error::{
+    AlterError, CoordinatorError, DeclareError, DeleteError, LocateError, PublishError, ReadError, TrimError,
+};
+use kernel::api::find::FindError;
+use kernel::api::lease::LeaseError;
 use kernel::api::queue::{Denied, QueueError};
+use kernel::api::transaction::TransactionError;
 use serde::{Deserialize, Serialize};
-use std::fmt::{self, Debug};
+use std::fmt;
 
 pub type Result<T> = std::result::Result<T, AdminError>;
 
@@ -81,9 +86,17 @@ pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
+const OVERLOADED: &str = "a shard is overloaded";
+const STORAGE_FULL: &str = "the storage is full";
+const UNREADABLE: &str = "a read from the storage has failed";
+/// A node also answers `LogFailed` for a shard whose owner has died, so this text must not blame the disk alone.
+const LOG_FAILED: &str = "a shard has lost its node or cannot write its log, so the outcome is unknown";
+const NOT_OWNER: &str = "a shard or a partition is changing its node";
+const TRANSACTION_CHANGED: &str = "the transaction has ended, or has a newer producer";
+
 /// Reports a condition of the broker that the request did not cause.
-pub(super) fn not_now(cause: &dyn Debug) -> AdminError {
-    AdminError::unavailable(format!("the broker cannot serve the request now: {cause:?}"))
+fn not_now(cause: impl fmt::Display) -> AdminError {
+    AdminError::unavailable(format!("the broker cannot serve the request now: {cause}"))
 }
 
 fn missing(noun: &str) -> AdminError {
@@ -117,7 +130,11 @@ impl From<QueueError> for AdminError {
             TooCostly => AdminError::invalid("routing the message takes too many steps"),
             TooLarge { bytes_max } => AdminError::invalid(format!("the limit is {bytes_max} bytes")),
             Full(full) => AdminError::conflict(full.to_string()),
-            Overloaded { .. } | StorageFull | LogFailed | Unreadable | NotOwner => not_now(&error),
+            Overloaded { .. } => not_now(OVERLOADED),
+            StorageFull => not_now(STORAGE_FULL),
+            LogFailed => not_now(LOG_FAILED),
+            Unreadable => not_now(UNREADABLE),
+            NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -140,7 +157,10 @@ impl From<DeclareError> for AdminError {
             Name(cause) | Setting(cause) => AdminError::invalid(cause),
             PartitionCount { max } => partition_count(max),
             Full(full) => AdminError::conflict(full.to_string()),
-            Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
+            Overloaded { .. } => not_now(OVERLOADED),
+            StorageFull => not_now(STORAGE_FULL),
+            LogFailed => not_now(LOG_FAILED),
+            NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -158,7 +178,10 @@ impl From<AlterError> for AdminError {
             PartitionCount { max } => partition_count(max),
             Setting(cause) => AdminError::invalid(cause),
             Full(full) => AdminError::conflict(full.to_string()),
-            Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
+            Overloaded { .. } => not_now(OVERLOADED),
+            StorageFull => not_now(STORAGE_FULL),
+            LogFailed => not_now(LOG_FAILED),
+            NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -168,7 +191,8 @@ impl From<DeleteError> for AdminError {
         match error {
             DeleteError::NotFound => missing("topic"),
             DeleteError::Denied => denied("delete"),
-            DeleteError::LogFailed | DeleteError::NotOwner => not_now(&error),
+            DeleteError::LogFailed => not_now(LOG_FAILED),
+            DeleteError::NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -179,7 +203,8 @@ impl From<TrimError> for AdminError {
             TrimError::NotFound => missing("partition"),
             TrimError::Denied => denied("trim"),
             TrimError::OutOfRange { high } => AdminError::invalid(format!("the partition ends at offset {}", high.0)),
-            TrimError::LogFailed | TrimError::NotOwner => not_now(&error),
+            TrimError::LogFailed => not_now(LOG_FAILED),
+            TrimError::NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -190,7 +215,9 @@ impl From<LocateError> for AdminError {
         match error {
             NotFound => missing("partition"),
             LocateError::Denied => denied("read"),
-            Epoch(_) | Corrupt(_) | Storage | NotOwner => not_now(&error),
+            Corrupt(damage) => not_now(damage),
+            Storage => not_now(UNREADABLE),
+            Epoch(_) | NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -204,7 +231,9 @@ impl From<ReadError> for AdminError {
             OutOfRange { start, high } => {
                 AdminError::invalid(format!("the partition has offsets {} to {}", start.0, high.0))
             }
-            Epoch(_) | Corrupt(_) | Storage | NotOwner => not_now(&error),
+            Corrupt(damage) => not_now(damage),
+            Storage => not_now(UNREADABLE),
+            Epoch(_) | NotOwner => not_now(NOT_OWNER),
         }
     }
 }
@@ -217,7 +246,97 @@ impl From<CoordinatorError> for AdminError {
             Invalid(rejection) => AdminError::invalid(rejection.to_string()),
             TooLarge => AdminError::invalid("the change does not fit into one frame of the log"),
             Full(full) => AdminError::conflict(full.to_string()),
-            NotFound | TransactionalId(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
+            NotFound => not_now("the shard lacks the coordinator"),
+            TransactionalId(_) => not_now(TRANSACTION_CHANGED),
+            Overloaded { .. } => not_now(OVERLOADED),
+            StorageFull => not_now(STORAGE_FULL),
+            LogFailed => not_now(LOG_FAILED),
+            NotOwner => not_now(NOT_OWNER),
         }
+    }
+}
+
+impl From<PublishError> for AdminError {
+    fn from(error: PublishError) -> AdminError {
+        use PublishError::*;
+        match error {
+            NotFound => missing("partition"),
+            PublishError::Denied => denied("write to"),
+            Invalid(rejection) => AdminError::invalid(rejection.to_string()),
+            KeysUnknown | KeyMissing { .. } => AdminError::invalid("a record of a compacted topic needs a key"),
+            Malformed => AdminError::invalid("the compressed records are damaged"),
+            Timestamp { timestamp_ms } => {
+                AdminError::invalid(format!("the topic refuses the timestamp {timestamp_ms}"))
+            }
+            TooLarge { bytes_max } => QueueError::TooLarge { bytes_max }.into(),
+            QueueFull => AdminError::conflict(PublishError::QUEUE_FULL),
+            Full(full) => AdminError::conflict(full.to_string()),
+            OutOfSequence { .. } | DuplicateForgotten | NotStored => not_now("the producer's batch is out of sequence"),
+            ProducerFenced | NotInTransaction | UnknownTransactionalId => not_now(TRANSACTION_CHANGED),
+            Overloaded { .. } => not_now(OVERLOADED),
+            StorageFull => not_now(STORAGE_FULL),
+            LogFailed => not_now(LOG_FAILED),
+            Epoch(_) | NotOwner => not_now(NOT_OWNER),
+        }
+    }
+}
+
+impl From<FindError> for AdminError {
+    fn from(error: FindError) -> AdminError {
+        match error {
+            FindError::NotFound => missing("partition"),
+            FindError::Denied => denied("read"),
+            FindError::Overloaded => not_now(OVERLOADED),
+            FindError::Storage => not_now(UNREADABLE),
+            FindError::NotOwner => not_now(NOT_OWNER),
+        }
+    }
+}
+
+impl From<LeaseError> for AdminError {
+    fn from(error: LeaseError) -> AdminError {
+        use LeaseError::*;
+        match error {
+            NotFound => missing("partition"),
+            LeaseError::Denied => denied("read"),
+            Invalid => AdminError::invalid("the group's name is invalid, or the request has too many items"),
+            Unsupported => AdminError::invalid("the queue serves consumers only"),
+            HasConsumers => AdminError::conflict("the queue has consumers"),
+            Full(full) => AdminError::conflict(full.to_string()),
+            Overloaded => not_now(OVERLOADED),
+            Unreadable => not_now(UNREADABLE),
+            LogFailed => not_now(LOG_FAILED),
+            NotOwner => not_now(NOT_OWNER),
+        }
+    }
+}
+
+impl From<TransactionError> for AdminError {
+    fn from(error: TransactionError) -> AdminError {
+        use TransactionError::*;
+        match error {
+            Name => AdminError::invalid("the transactional id is empty or too long"),
+            NoPartition => missing("partition"),
+            TooLarge => AdminError::invalid("the list of transactions exceeds 32 MiB"),
+            Full(full) => AdminError::conflict(full.to_string()),
+            TransactionalId(_) => not_now(TRANSACTION_CHANGED),
+            Unconfirmed => not_now("a shard with the transaction's partitions does not answer"),
+            Overloaded => not_now(OVERLOADED),
+            StorageFull => not_now(STORAGE_FULL),
+            LogFailed => not_now(LOG_FAILED),
+            NotOwner => not_now(NOT_OWNER),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_is_told_in_words_and_a_lasting_refusal_is_no_outage() {
+        let outage = AdminError::from(CoordinatorError::LogFailed);
+        assert!(outage.kind == ErrorKind::Unavailable && outage.text.ends_with("the outcome is unknown"));
+        assert_eq!(AdminError::from(PublishError::Timestamp { timestamp_ms: 0 }).kind, ErrorKind::Invalid);
     }
 }

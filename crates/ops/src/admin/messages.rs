@@ -8,7 +8,7 @@
 //! to its queue.
 
 use super::dialect::Envelope;
-use super::error::{denied, not_now, optional};
+use super::error::optional;
 use super::host::Link;
 use super::schemas::{Decoded, Decoder};
 use super::{Admin, AdminError, Fields, Result, Scope, offsets, queues, topics};
@@ -519,12 +519,7 @@ async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool
     match scope.ask_shard(placement.shard, kernel::limits::overload::publish(publish, &topic.settings)).await? {
         Reply::Published(Ok(_)) => Ok(true),
         Reply::Published(Err(PublishError::NotFound)) => Ok(false),
-        Reply::Published(Err(PublishError::Denied)) => Err(denied("write to")),
-        Reply::Published(Err(PublishError::TooLarge { bytes_max })) => Err(QueueError::TooLarge { bytes_max }.into()),
-        Reply::Published(Err(PublishError::Invalid(rejection))) => Err(QueueError::Invalid(rejection).into()),
-        Reply::Published(Err(PublishError::QueueFull)) => Err(AdminError::conflict(PublishError::QUEUE_FULL)),
-        Reply::Published(Err(PublishError::Full(full))) => Err(QueueError::Full(full).into()),
-        Reply::Published(Err(error)) => Err(not_now(&error)),
+        Reply::Published(Err(error)) => Err(error.into()),
         _ => Err(AdminError::wrong_reply()),
     }
 }

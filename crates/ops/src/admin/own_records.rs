@@ -55,7 +55,7 @@ impl Admin {
             let Reply::Found(found) = scope.ask_shard(ShardId::META, Command::Find(Box::new(find))).await? else {
                 return Err(AdminError::wrong_reply());
             };
-            let found = found.map_err(|error| super::error::not_now(&error))?;
+            let found = found?;
             for stored in found.records {
                 let value = Record::of(&stored.record, stored.timestamp_ms).and_then(|record| record.value);
                 let entry = serde_json::from_slice(value.unwrap_or_default()).map_err(|error| {

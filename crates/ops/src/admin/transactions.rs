@@ -4,7 +4,6 @@
 //! An open transaction holds back every reader of its partitions, so an operator needs its age and a way to end it.
 //! Must not know: the protocol of a transaction's producer.
 
-use super::error::not_now;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope};
 use kernel::api::error::TransactionalIdError;
@@ -85,7 +84,7 @@ impl Admin {
             TransactionError::Unconfirmed => {
                 AdminError::unavailable("the transaction is aborted, but a shard with its partitions does not answer")
             }
-            error => not_now(&error),
+            error => error.into(),
         })
     }
 }
@@ -107,8 +106,7 @@ async fn list(scope: &Scope, request: Request) -> Result<Vec<TransactionDescript
     match ask(scope, request).await? {
         Ok(Answer::Listed(rows)) => Ok(rows),
         Ok(Answer::Done(_)) => Err(AdminError::wrong_reply()),
-        Err(TransactionError::TooLarge) => Err(AdminError::invalid("the list of transactions exceeds 32 MiB")),
-        Err(error) => Err(not_now(&error)),
+        Err(error) => Err(error.into()),
     }
 }
 

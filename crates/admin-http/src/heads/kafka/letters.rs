@@ -339,9 +339,7 @@ fn outcome_of(reply: Reply) -> Result<JobOutcome> {
         Err(NotFound) => Ok(JobOutcome::NoDestination),
         Err(Denied) => Ok(JobOutcome::Denied),
         Err(Full(_) | QueueFull) => Ok(JobOutcome::Full),
-        Err(error @ (Epoch(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner)) => {
-            Err(AdminError::unavailable(format!("the destination takes no records now: {error:?}")))
-        }
+        Err(error @ (Epoch(_) | Overloaded { .. } | StorageFull | LogFailed | NotOwner)) => Err(error.into()),
         Err(TooLarge { .. } | KeysUnknown | KeyMissing { .. } | Malformed | NotStored | OutOfSequence { .. })
         | Err(Timestamp { .. })
         | Err(Invalid(_) | DuplicateForgotten | ProducerFenced | NotInTransaction | UnknownTransactionalId) => {

@@ -6,14 +6,13 @@
 
 use super::scan::Source;
 use super::single::MessageAddress;
-use crate::admin::error::{denied, not_now};
 use crate::admin::messages::{Encoding, Published};
 use crate::admin::{Admin, AdminError, Result, Scope, topics};
 use bytes::Bytes;
 use kernel::api::command::Publish;
 use kernel::api::error::PublishError;
 use kernel::api::origin::Origin;
-use kernel::api::queue::{QueueError, Route};
+use kernel::api::queue::Route;
 use kernel::catalog::Topic;
 use kernel::{Command, Reply};
 use model::{base64, batch, partitioner};
@@ -150,12 +149,6 @@ async fn append(
     match published {
         Ok(published) => Ok(Appended { partition: index, offset: published.base_offset.0 }),
         Err(PublishError::NotFound) => Err(AdminError::not_found("topic", &topic.name)),
-        Err(PublishError::Denied) => Err(denied("write to")),
-        Err(PublishError::Invalid(rejection)) => Err(AdminError::invalid(rejection.to_string())),
-        Err(PublishError::KeysUnknown) => Err(AdminError::invalid("a record of a compacted topic needs a key")),
-        Err(PublishError::TooLarge { bytes_max }) => Err(QueueError::TooLarge { bytes_max }.into()),
-        Err(PublishError::QueueFull) => Err(AdminError::conflict(PublishError::QUEUE_FULL)),
-        Err(PublishError::Full(full)) => Err(QueueError::Full(full).into()),
-        Err(error) => Err(not_now(&error)),
+        Err(error) => Err(error.into()),
     }
 }

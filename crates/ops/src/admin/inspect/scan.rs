@@ -10,7 +10,7 @@ use super::cursor::{SPANS_MAX, Span};
 use super::merge::Window;
 use super::stored::{Seen, StoredMessage};
 use super::terms::Terms;
-use crate::admin::error::{denied, not_now};
+use crate::admin::error::denied;
 use crate::admin::messages::{MessageState, json_bytes};
 use crate::admin::schemas::Decoder;
 use crate::admin::{Admin, AdminError, ErrorKind, Result, Scope, queues, topics};
@@ -347,8 +347,7 @@ impl<'a> Scan<'a> {
         };
         let found = found.map_err(|error| match error {
             FindError::NotFound => AdminError::not_found("topic", &topic.name),
-            FindError::Denied => denied("read"),
-            FindError::Overloaded | FindError::Storage | FindError::NotOwner => not_now(&error),
+            error => error.into(),
         })?;
         let mut window = Window::new(found.resume.map_or(span.from, |resume| resume.0), self.count_max);
         for stored in found.records.iter().rev() {

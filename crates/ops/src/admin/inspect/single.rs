@@ -10,7 +10,7 @@ use super::stored::{Seen, StoredMessage};
 use crate::admin::connections::Connection;
 use crate::admin::dead_letters::shapes::DeadLetter;
 use crate::admin::dead_letters::{dialect_of, letter_of};
-use crate::admin::error::{not_now, optional};
+use crate::admin::error::optional;
 use crate::admin::groups::{GroupSummary, visible_groups};
 use crate::admin::messages::json_bytes;
 use crate::admin::schemas::Decoder;
@@ -214,7 +214,7 @@ async fn statuses(scope: &Scope, topic: &Topic, seen: &Seen) -> Result<(Vec<Grou
     let Reply::Ledgers(ledgers) = scope.ask_shard(place.shard, Command::Ledgers(Box::new(inspect))).await? else {
         return Err(AdminError::wrong_reply());
     };
-    let ledgers = ledgers.map_err(|error| not_now(&error))?;
+    let ledgers = ledgers?;
     let has_scope = |name: &str| ledgers.iter().any(|ledger| lease::unscoped(&ledger.group).1 == Some(name));
     // A scope tells a ledger from those of another protocol's group of the same id. A scope is named after its type.
     let progress_of = |group: &GroupSummary| {

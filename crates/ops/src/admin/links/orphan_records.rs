@@ -6,14 +6,12 @@
 
 use super::orphan_definitions::{Outcome, wrong_schemas};
 use super::orphan_keys::Keys;
-use crate::admin::error::not_now;
 use crate::admin::messages::Encoding;
 use crate::admin::{Admin, AdminError, Result, Scope, topics};
 use bytes::Bytes;
 use kernel::api::command::Publish;
-use kernel::api::error::PublishError;
 use kernel::api::origin::Origin;
-use kernel::api::queue::{Atomic, AttributeValue, Attributes, QueueError, Route};
+use kernel::api::queue::{Atomic, AttributeValue, Attributes, Route};
 use kernel::api::reply::ReadReply;
 use kernel::mirror::{logs, state};
 use kernel::{Command, Reply};
@@ -439,10 +437,7 @@ pub(super) fn command(scope: &Scope, orphan: &OrphanRecord) -> Result<(ShardId, 
 pub(super) fn outcome(reply: Reply) -> Result<()> {
     match reply {
         Reply::Published(Ok(_)) => Ok(()),
-        Reply::Published(Err(PublishError::Invalid(rejection))) => Err(QueueError::Invalid(rejection).into()),
-        Reply::Published(Err(PublishError::TooLarge { bytes_max })) => Err(QueueError::TooLarge { bytes_max }.into()),
-        Reply::Published(Err(PublishError::Full(full))) => Err(QueueError::Full(full).into()),
-        Reply::Published(Err(error)) => Err(not_now(&error)),
+        Reply::Published(Err(error)) => Err(error.into()),
         Reply::Committed(routed) => match routed?[..] {
             [routed] if routed.refused > 0 => Err(AdminError::conflict("the queue is full")),
             [routed] if routed.queues == 0 => {
