@@ -264,11 +264,6 @@ impl Access {
         self.enter(namespace, name, None, Admission::Visitor)
     }
 
-    /// Like `principal`, as [`Admission::Certified`].
-    pub fn certified(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
-        self.enter(namespace, name, None, Admission::Certified)
-    }
-
     /// The rights of an object's owner, who may have a certificate in place of an account. `None` for a disabled user.
     pub(crate) fn absent_owner(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
         // An external owner whose logins have all expired keeps what this broker's own rules allow its name.
