@@ -6,10 +6,11 @@
 //! The kernel's terms and offsets make that harmless.
 
 use super::runner::{Runner, ask};
-use super::{Import, Running, site, verifier};
+use super::{Import, site, verifier};
 use crate::net::accept::Shared;
 use crate::net::dial::ReconnectDelay;
 use crate::node::Node;
+use contract::Close;
 use model::format::Format;
 use model::{NamespaceId, ShardId};
 use service_links::report::{Counts, Report};
@@ -24,7 +25,10 @@ use tokio::sync::watch;
 /// A change through another node reaches the supervisor within this time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After an attempt of this length, the waits begin again at the shortest wait.
-pub(super) const STEADY_TIME: Duration = Duration::from_secs(10);
+const STEADY_TIME: Duration = Duration::from_secs(10);
+/// A planned restart moves shards away and back, and so ends a few connections in quick succession. After more short
+/// attempts than this, the cause lasts, and the log must warn of it.
+const ROUTINE_RECONNECTS_MAX: usize = 3;
 /// A stopped link between sites has this long to tell the other site why it ends.
 const GOODBYE_TIME: Duration = Duration::from_secs(1);
 /// A stopped link of queues has this long to settle its messages in flight, which would otherwise arrive twice.
@@ -43,7 +47,7 @@ struct LinkRunner {
 
 /// The end of one attempt.
 struct Ended {
-    outcome: Result<(), String>,
+    outcome: Close,
     /// The counts that no report has carried.
     counts: Counts,
 }
@@ -112,14 +116,25 @@ impl LinkRunner {
     fn supervise(self) {
         let mut backoff = ReconnectDelay::default();
         let mut last_error = None;
+        let mut last_steady_number = 0;
         for number in 0.. {
             let began = Instant::now();
             let Some(Ended { outcome, counts }) = self.attempt(number) else { return };
+            if began.elapsed() > STEADY_TIME {
+                backoff = ReconnectDelay::default();
+                last_error = None;
+                last_steady_number = number;
+            }
+            let outcome = match outcome {
+                Close::Done => Ok(()),
+                Close::Reconnect(why) if number - last_steady_number <= ROUTINE_RECONNECTS_MAX => {
+                    tracing::info!(link = self.wanted.name, why, "a link connects again");
+                    Ok(())
+                }
+                Close::Reconnect(why) | Close::Fault(why) => Err(why),
+            };
             if let Some(id) = self.wanted.verification {
                 return self.end_verification(id, outcome);
-            }
-            if began.elapsed() > STEADY_TIME {
-                (backoff, last_error) = (ReconnectDelay::default(), None);
             }
             let rest = async {
                 if let Err(why) = outcome {
@@ -138,7 +153,7 @@ impl LinkRunner {
 
     /// A new runtime for each attempt ends every task that a library has left behind. `None`: the link must stop.
     fn attempt(&self, number: usize) -> Option<Ended> {
-        let failed = |why: String| Ended { outcome: Err(why), counts: Counts::default() };
+        let failed = |why: String| Ended { outcome: Close::Fault(why), counts: Counts::default() };
         let node = &self.shared.node;
         let (runner, verification) = match node.runtime.block_on(self.unless_stopped(self.prepare(number)))? {
             Ok(prepared) => prepared,
@@ -149,12 +164,13 @@ impl LinkRunner {
         if import.is_none() && !kind.joins_sites() {
             return Some(failed(format!("this program has no link of the kind {}", kind.name())));
         }
-        let start = |runner: Runner| -> Running {
-            match (import, &verification) {
-                (None, _) => site::dial(runner),
+        let start = async |runner: Runner| {
+            let running = match (import, &verification) {
+                (None, _) => return site::dial(runner).await,
                 (Some((start, _)), None) => start(runner),
                 (Some((_, verify)), Some(verification)) => verifier::run(runner, verification, verify),
-            }
+            };
+            running.await.map(|()| Close::Done)
         };
         let runtime =
             match tokio::runtime::Builder::new_current_thread().thread_name("polylog-link").enable_all().build() {
@@ -166,7 +182,7 @@ impl LinkRunner {
         let reporter = reports.then(|| node.runtime.spawn(runner.clone().keep_reporting()));
         let run = || {
             runtime.block_on(async {
-                let mut running = start(runner.clone());
+                let mut running = Box::pin(start(runner.clone()));
                 let outcome = self.unless_stopped(&mut running).await;
                 if outcome.is_none() && kind.joins_sites() {
                     runner.stop();
@@ -187,7 +203,7 @@ impl LinkRunner {
         runner.stop();
         reporter.inspect(tokio::task::JoinHandle::abort);
         runtime.shutdown_background();
-        Some(Ended { outcome: outcome?, counts: runner.take_counts() })
+        Some(Ended { outcome: outcome?.unwrap_or_else(Close::Fault), counts: runner.take_counts() })
     }
 
     async fn prepare(&self, number: usize) -> Result<(Runner, Option<Verification>), String> {

@@ -22,7 +22,7 @@ mod reporter;
 use crate::definitions::Link;
 use crate::report::{PARTS_MAX, Report, harmless, quoted};
 use crate::requests::{Change, Request};
-use crate::wire::{Evidence, FRAME_BYTES_MAX, Frame, GREETING_BYTES_MAX, Pulse, Purpose, Site};
+use crate::wire::{Evidence, FRAME_BYTES_MAX, Frame, GREETING_BYTES_MAX, Pulse, Purpose, RECONNECT_VERSION, Site};
 use crate::{copy, mirror, verifier};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, DriverRequest, Revocation};
@@ -183,7 +183,12 @@ impl End {
     fn end(&mut self, ending: Ending) {
         if self.close.is_none() {
             let (Ending::Asked(why) | Ending::Reconnect(why) | Ending::Fault(why)) = &ending;
-            self.common.lock().exchange.send_last(&Frame::Bye(why.clone()));
+            let mut common = self.common.lock();
+            // During the greeting, the other end may not know the version yet.
+            let knows_reconnect = matches!(self.stage, Stage::Open(_)) && common.version >= RECONNECT_VERSION;
+            let is_planned = !matches!(ending, Ending::Fault(_));
+            let last = if is_planned && knows_reconnect { Frame::Reconnect } else { Frame::Bye };
+            common.exchange.send_last(&last(why.clone()));
             self.close = Some(match ending {
                 Ending::Asked(_) => Close::Done,
                 Ending::Reconnect(why) => Close::Reconnect(why),
@@ -199,6 +204,7 @@ impl End {
             return Err("a frame of a later version");
         }
         match (frame, &self.stage) {
+            (Frame::Reconnect(why), _) => self.close = Some(Close::Reconnect(quoted(why))),
             (Frame::Bye(why), _) => self.close = Some(Close::Fault(quoted(why))),
             (frame @ (Frame::Hello(_) | Frame::Welcome { .. } | Frame::Open(_)), Stage::Greeting)
                 if common.greeting.is_none() =>

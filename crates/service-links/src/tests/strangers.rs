@@ -41,6 +41,10 @@ fn fault(end: &mut End) -> String {
 
 /// The open dialling end of a copy of the topics `shared.*`, whose local user has every right.
 fn dialled(direction: Direction) -> End {
+    dialled_with_version(direction, 1)
+}
+
+fn dialled_with_version(direction: Direction, version: u16) -> End {
     let topics = vec![NamePair { local: "shared.*".into(), remote: "*".into() }];
     let kind = Kind::Copy(Copying { direction, topics, hops_max: 1 });
     let definition = Definition { name: "dr".into(), kind, remote: Some(Remote::default()), local_user: None };
@@ -56,7 +60,7 @@ fn dialled(direction: Direction) -> End {
         skipped: Vec::new(),
     };
     let mut end = End::dial(&peer(), Site::default(), Arc::new(client()), link, None);
-    feed(&mut end, &[Frame::Welcome { version: 1, site: Site { id: SiteId([2; 16]), ..Site::default() } }]);
+    feed(&mut end, &[Frame::Welcome { version, site: Site { id: SiteId([2; 16]), ..Site::default() } }]);
     end
 }
 
@@ -154,4 +158,25 @@ fn the_move_of_a_shard_ends_a_connection_without_a_fault() {
     let mut end = dialled(Direction::In);
     end.handle_event(Now::default(), &Catalog::default(), Event::ShardLost(model::ShardId(0)));
     assert!(matches!(end.poll_close(), Some(Close::Reconnect(_))));
+}
+
+#[test]
+fn from_version_2_on_the_other_site_tells_a_planned_close_from_a_fault() {
+    let is_fault_over_there = |version, close: fn(&mut End)| {
+        let [mut end, mut other] = [(); 2].map(|()| dialled_with_version(Direction::In, version));
+        close(&mut end);
+        feed(&mut other, &[output(&mut end).pop().unwrap()]);
+        match other.poll_close() {
+            Some(Close::Reconnect(_)) => false,
+            Some(Close::Fault(why)) if why.starts_with("the other site says") => true,
+            unexpected => panic!("{unexpected:?}"),
+        }
+    };
+    let closes: [fn(&mut End); 3] = [
+        |end| end.handle_event(Now::default(), &Catalog::default(), Event::ShardLost(model::ShardId(0))),
+        |end| _ = end.handle_stop(Now::default()),
+        |end| feed(end, &[hello(1)]),
+    ];
+    assert_eq!(closes.map(|close| is_fault_over_there(1, close)), [true, true, true]);
+    assert_eq!(closes.map(|close| is_fault_over_there(2, close)), [false, false, true]);
 }

@@ -45,6 +45,8 @@ pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
 pub(crate) const HISTORIES_VERSION: u16 = 2;
 /// From this version on, sites exchange evidence and incidents, and can verify a link.
 pub(crate) const EVIDENCE_VERSION: u16 = 2;
+/// From this version on, the last frame tells a planned close from a fault.
+pub(crate) const RECONNECT_VERSION: u16 = 2;
 /// Opens every `Hello`.
 pub(crate) const MAGIC: [u8; 16] = *b"polylog sitelink";
 /// The bound of a frame before the login: a password, or a token in its place.
@@ -75,6 +77,8 @@ pub(crate) enum Frame {
     /// An end has one open query, which neither waits for calls nor holds them up.
     Query(Query),
     QueryResult(QueryResult),
+    /// Replaces `Bye` if the reason is no fault: a shard has moved, or an operator has stopped a node or the link.
+    Reconnect(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -294,6 +298,7 @@ choice!(Frame {
     7 => PulseWithEvidence(pulse, evidence),
     8 => Query(query),
     9 => QueryResult(result),
+    10 => Reconnect(why),
 });
 choice!(Call {
     0 => Lead { term },
@@ -399,6 +404,7 @@ impl Frame {
             | Frame::Answer(_) => 1,
             Frame::Call(call) => call.version_min(),
             Frame::PulseWithEvidence(..) | Frame::Query(_) | Frame::QueryResult(_) => EVIDENCE_VERSION,
+            Frame::Reconnect(_) => RECONNECT_VERSION,
         }
     }
 

@@ -116,6 +116,7 @@ fn the_frames_of_version_2_keep_their_layout() {
     ];
     let stream: Vec<u8> = frames.iter().flat_map(|frame| frame.encode().0.concat()).collect();
     assert_eq!(model::crc::crc32c(&stream), 982_263_484, "a new layout needs a new version");
+    assert_eq!(Frame::Reconnect("t".into()).encode().0.concat(), b"\0\0\0\x03\x0a\x01t");
 }
 
 #[test]

@@ -94,8 +94,9 @@ fn run_inside(plan: &SoakPlan) -> Outcome<bool> {
     let mixed = Mixed::slowed_by(MIXED_SLOWDOWN);
     let mut features = Features::create(&plan.program, &folder)?;
     let duration = Duration::from_secs(plan.minutes * 60);
+    let logs = FOUNDERS.map(|node| machines.nodes.data_dir(node).with_extension("log"));
     let mut soak = Soak {
-        warnings: Warnings::from_now(FOUNDERS.map(|node| machines.nodes.data_dir(node).with_extension("log")))?,
+        warnings: Warnings::from_now(logs.into_iter().chain([folder.join("mirror.log")]))?,
         machines,
         network,
         folder: folder.clone(),
