@@ -12,6 +12,9 @@ use std::path::PathBuf;
 
 /// The rig's listeners have no TLS. Each start warns about that, and an operator can act on it.
 const PLAINTEXT: &str = "cross the network in clear text";
+/// This summary comes up to a minute after the first warnings of its kind, and so after the end of their fault. Those
+/// warnings are in the log, and are judged there.
+const SUMMARY: &str = "the log left out further refusals in the last minute";
 
 pub struct Warnings {
     /// Each log with its last line, while that line is incomplete.
@@ -44,7 +47,8 @@ impl Warnings {
         for (log, line) in &mut self.logs {
             while log.read_line(line)? > 0 && line.ends_with('\n') {
                 if let Some(message) = warning_in(&std::mem::take(line)) {
-                    *self.counts.entry((self.has_cause, message)).or_default() += 1;
+                    let has_cause = self.has_cause || message.ends_with(SUMMARY);
+                    *self.counts.entry((has_cause, message)).or_default() += 1;
                 }
             }
         }
