@@ -6,6 +6,7 @@
 mod compaction;
 mod offload;
 mod repair;
+pub mod uploads;
 mod voters;
 
 pub use voters::founders;
@@ -114,6 +115,7 @@ impl Member {
         tasks.spawn(repair::run(self.clone(), client.clone()));
         tasks.spawn(repair::scrub(self.clone(), scrub_pause));
         tasks.spawn(voters::run(self.clone(), client.clone()));
+        tasks.spawn(uploads::run(self.clone(), client.clone(), uploads::AGE_MAX));
         tasks.spawn(offload::run(self.clone(), client.clone()));
         let mut is_rolled_back = self.endpoint.is_rolled_back.subscribe();
         tokio::select! {

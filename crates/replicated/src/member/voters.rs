@@ -14,18 +14,15 @@
 use super::{ErrorLog, Member, OPERATION_TIMEOUT};
 use crate::client::{Client, REPORT_INTERVAL, Reports};
 use crate::raft::{Address, MemberId, StoredMembership, has_majority};
-use crate::state::{Command, Found, NODE_IDS_KEY, PutMode, Query, UploadId};
+use crate::state::{Command, Found, NODE_IDS_KEY, PutMode, Query};
 use crate::status::{MemberStatus, Role, Status};
 use openraft::ChangeMembers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The leader aborts an upload of this age, because its writer has died and its chunks take space.
-const UPLOAD_AGE_MAX: Duration = Duration::from_secs(3_600);
-const UPLOAD_AGE_MAX_WHEN_FULL: Duration = Duration::from_secs(120);
 /// A leader hands over if its own disk lags by this much more than a follower's disk.
 const LEADER_LAG_MS_MAX: u64 = 1_000;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,11 +31,10 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 pub async fn run(member: Arc<Member>, client: Arc<Client>) {
     let mut errors = ErrorLog::new("cannot change the members yet");
-    let mut uploads = BTreeMap::new();
     loop {
         sleep(REPORT_INTERVAL).await;
         let round = async {
-            step(&member, &client, &mut uploads).await?;
+            step(&member, &client).await?;
             share_node_ids(&member, &client).await
         };
         let stepped = timeout(OPERATION_TIMEOUT, round).await;
@@ -46,7 +42,7 @@ pub async fn run(member: Arc<Member>, client: Arc<Client>) {
     }
 }
 
-async fn step(member: &Member, client: &Client, uploads: &mut BTreeMap<UploadId, Instant>) -> Result<(), Failure> {
+async fn step(member: &Member, client: &Client) -> Result<(), Failure> {
     let metrics = member.metrics();
     if metrics.last_log_index.is_none() {
         return found(member, client).await;
@@ -76,14 +72,6 @@ async fn step(member: &Member, client: &Client, uploads: &mut BTreeMap<UploadId,
         let members: Vec<_> =
             client.status().members.iter().map(|it| format!("{} {:?}", it.address, it.role)).collect();
         tracing::info!(members = members.join(", ").to_lowercase(), "the members have changed");
-    }
-    let open = member.directory.machine.state().uploads.clone();
-    uploads.retain(|upload, _| open.contains(upload));
-    let age_max = if status.is_full { UPLOAD_AGE_MAX_WHEN_FULL } else { UPLOAD_AGE_MAX };
-    for upload in open {
-        if uploads.entry(upload).or_insert_with(Instant::now).elapsed() > age_max {
-            client.write(Command::Abort { upload }).await?;
-        }
     }
     Ok(())
 }

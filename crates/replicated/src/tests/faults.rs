@@ -8,7 +8,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::bucket::memory::MemoryStore;
-use storage::bucket::store::StoreError;
+use storage::bucket::store::{StoreError, UploadStep};
 
 fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
@@ -235,4 +235,20 @@ fn a_copied_directory_is_refused_and_a_moved_one_knows_its_new_address() {
     cluster.addresses.swap(1, 4);
     cluster.start(1);
     until(|| cluster.running[&1].own_address().as_ref() == Some(&cluster.addresses[1]));
+}
+
+#[test]
+fn a_follower_aborts_an_abandoned_upload_and_every_disk_frees_its_chunks() {
+    let cluster = Cluster::found(None);
+    let follower = &cluster.running[&((cluster.wait_for_voters(&[0, 1, 2]) + 1) % 3)];
+    let send = |step| ask(follower, Request::Upload { key: SEGMENT.to_owned(), step });
+    let Answer::Receipt(upload) = send(UploadStep::Begin) else { panic!("the upload has not begun") };
+    let part = UploadStep::Part { upload, index: 0, parts: vec![data(1_000)] };
+    send(part.clone());
+    let has_chunks = || (0..3).any(|node| !cluster.chunks(node).is_empty());
+    assert!(has_chunks());
+    let member = follower.client.member.get().unwrap().clone();
+    follower.threads().spawn(crate::member::uploads::run(member, follower.client.clone(), Duration::ZERO));
+    until(|| !has_chunks());
+    assert_eq!(send(part), Answer::Missing);
 }
