@@ -28,6 +28,7 @@ const SEEK_BYTES: u32 = 128 << 10;
 
 pub async fn run(member: Arc<Member>, client: Arc<Client>) {
     let mut errors = ErrorLog::new("cannot fetch the files that this member lacks");
+    let mut has_failed = false;
     loop {
         sleep(INTERVAL).await;
         // An outdated state names files that the other members have deleted long ago. Its garbage is still
@@ -40,7 +41,12 @@ pub async fn run(member: Arc<Member>, client: Arc<Client>) {
         let is_complete =
             member.repair.lock().is_some_and(|last| last.through >= changed_at && last.missing_bytes == 0);
         if member.directory.chunks.has_changed.swap(false, Relaxed) || !is_complete {
-            errors.check(pass(&member, &client).await);
+            let result = pass(&member, &client).await;
+            // One pass can fail just because it asks a member that stops at that moment. Only the second one warns.
+            let had_failed = std::mem::replace(&mut has_failed, result.is_err());
+            if had_failed || result.is_ok() {
+                errors.check(result);
+            }
         }
     }
 }
