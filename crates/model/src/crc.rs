@@ -20,7 +20,7 @@ pub fn crc32c_of<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> u32 {
 /// The checksum of two concatenated chunks, from the checksum of each chunk and the length of the second.
 ///
 /// A checksum is the remainder of a polynomial, and each appended byte multiplies that polynomial by x^8. The library's
-/// version squares matrices, which takes longer than reading a batch again.
+/// version squares a matrix of 64 columns for each bit of the length, where this one squares one polynomial.
 pub(crate) fn crc32c_combine(mut first: u32, second: u32, mut second_bytes: usize) -> u32 {
     const X_TO_THE_8: u32 = 1 << 23;
     let mut factor = X_TO_THE_8;
