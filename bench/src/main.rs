@@ -10,7 +10,7 @@
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits),
 //!   `bucket` (tiered storage and the cluster), `console` (lists, searches and the trace), `events` (HTTP, SQS,
 //!   triggers and webhooks), `encryption` (its price), `sites` (a mirror), `leases` (2,000 consumers), `terabyte` (a
-//!   restart), `sustained` (ten minutes of RocketMQ sends).
+//!   restart), `idle_queues` (a million), `sustained` (ten minutes of RocketMQ sends).
 //! - `hardware` divides the broker's CPU time among TCP, copies and syncs.
 //! - `cost` guards the hot paths with counts that do not depend on the machine's speed.
 //!
@@ -32,6 +32,7 @@ mod floors;
 mod goal_table;
 mod goals;
 mod hardware;
+mod idle_queues;
 mod journal;
 mod kafka;
 mod leases;
@@ -53,7 +54,8 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const SHEETS: [sheet::Sheet; 4] = [replicated::SHEET, leases::SHEET, terabyte::SHEET, rocketmq::sustained::SHEET];
+const SHEETS: [sheet::Sheet; 5] =
+    [replicated::SHEET, leases::SHEET, terabyte::SHEET, idle_queues::SHEET, rocketmq::sustained::SHEET];
 
 #[derive(Parser)]
 #[command(name = "polylog-bench", about = "Benchmarks for Polylog")]
@@ -163,6 +165,8 @@ enum Command {
     Leases(leases::Options),
     /// Measure a restart with a terabyte of invented segments in the bucket
     Terabyte(terabyte::Options),
+    /// Measure the memory, the log lines and the CPU time of a million idle queues
+    IdleQueues(idle_queues::Options),
     /// Measure RocketMQ sends at 5,000 a second beside spills, merges, retention and uploads
     Sustained(rocketmq::sustained::Options),
     /// Count instructions and allocations for each message, and fail if a hot path has become more expensive
@@ -246,6 +250,7 @@ fn run_command(command: Command, root: PathBuf, program: PathBuf) -> Result<bool
         Command::Replicated(options) => replicated::run(&options, &root, &program).map(|_| true),
         Command::Leases(options) => leases::run(&options, &root, &program),
         Command::Terabyte(options) => terabyte::run(&options, &root, &program).map(|()| true),
+        Command::IdleQueues(options) => idle_queues::run(&options, &root, &program),
         Command::Sustained(options) => rocketmq::sustained::run(&options, &root, &program).map(|()| true),
         Command::Cost(options) => cost::run(&options, &root, &program).map_err(|error| error.to_string()),
         Command::Floors => {

@@ -19,7 +19,7 @@ const COMMAND: &str = "cargo xtask bench table";
 const AHEAD_OF_NATS: &str = ">= 1 x NATS JetStream, which does not sync";
 
 /// A workload's name, its title and its goal.
-const GOALS: [(&str, &str, &str); 26] = [
+const GOALS: [(&str, &str, &str); 28] = [
     ("produce-1k-8p", "Kafka produce 1 KB, 8 partitions, synced", ">= 1.3 x Apache Kafka, at <= half its CPU"),
     ("produce-1k-1p", "Kafka produce, 1 partition, synced", ">= 1 x, at <= half its CPU"),
     ("produce-100b-8p", "Kafka produce 100 B, 8 partitions, synced", ">= 1.3 x, at <= half its CPU and <= 0.3 s"),
@@ -41,6 +41,8 @@ const GOALS: [(&str, &str, &str); 26] = [
     ("mqtt-idle", "an idle MQTT client", "<= 4 KB"),
     ("mqtt-offline", "500,000 offline MQTT sessions", "<= 2 KB each"),
     ("mqtt-restart", "restart with those sessions", "<= 3 s"),
+    ("mqtt-flushes", "300 retained MQTT messages at QoS 0 in 6 s", "about one flush a second"),
+    ("idle-queues", "a million idle queues", "<= 1 % of a core, no log line for each queue, <= 1.2 GiB"),
     (
         "leases",
         "2,000 consumers hold leases for minutes and renew them; a tenth die each minute",

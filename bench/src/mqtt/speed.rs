@@ -6,6 +6,7 @@
 
 use super::trial::Trial;
 use crate::outcome::{ClientOutcome, Times, histogram};
+use rig::http;
 use rig::mqtt::fleet::{Fleet, Progress, ensure};
 use rig::mqtt::packets::{Ack, Connect, Output, Packet, Publish, id_of};
 use std::num::NonZeroU64;
@@ -16,6 +17,9 @@ use std::{io, thread};
 pub const PAYLOAD_BYTES: usize = 64;
 const TOPIC: &str = "bench/readings";
 const PUBLISHER: usize = 0;
+const READING_INTERVAL: Duration = Duration::from_millis(20);
+/// "About one": the setup's last flush may fall into the load too.
+const FLUSHES_PER_S_MAX: f64 = 1.5;
 
 /// A publisher at full speed.
 #[derive(Clone, Copy)]
@@ -128,6 +132,39 @@ pub fn latency(trial: &mut Trial, per_s: u32) -> io::Result<()> {
         Ok(ClientOutcome { records: times.count, end_to_end: Some(times), ..ClientOutcome::default() })
     };
     trial.measure(PAYLOAD_BYTES, load).map(drop)
+}
+
+/// A sensor retains its readings at QoS 0. A flush of the WAL for each reading would wear out an SD card.
+pub fn retained_flushes(trial: &mut Trial) -> io::Result<()> {
+    let address = trial.polylog()?.http.ok_or(io::ErrorKind::NotConnected)?;
+    let flush_count = || {
+        let sum = http::metric_sum(&http::page(address, "/metrics")?, "polylog_wal_flush_seconds_count");
+        sum.ok_or_else(|| io::Error::other("the metrics do not count the flushes"))
+    };
+    let mut fleet = open(trial, TOPIC, 1, 0)?;
+    let count = trial.count as u64;
+    let before_count = flush_count()?;
+    let begin = Instant::now();
+    let load = || {
+        let mut delivered = 0;
+        for number in 0..count {
+            thread::sleep((begin + READING_INTERVAL * number as u32).saturating_duration_since(Instant::now()));
+            let payload = &number.to_be_bytes();
+            fleet.output(PUBLISHER).publish(Publish {
+                topic: TOPIC.as_bytes(),
+                payload,
+                retain: true,
+                ..Publish::default()
+            });
+            while delivered <= number {
+                fleet.receive(None, |_, packet, output| accept(packet, &mut delivered, output))?;
+            }
+        }
+        Ok(ClientOutcome { records: delivered, ..ClientOutcome::default() })
+    };
+    let seconds = trial.measure(size_of::<u64>(), load)?.seconds;
+    trial.bound("flushes a second", (flush_count()? - before_count) / seconds, FLUSHES_PER_S_MAX, "");
+    Ok(())
 }
 
 /// Connects clean sessions without subscriptions, as the first clients of a new fleet.

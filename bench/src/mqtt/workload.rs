@@ -108,6 +108,12 @@ pub const WORKLOADS: &[Workload] = &[
         ..alone("mqtt-retained", 1_000_000, size::retained_topics)
     },
     Workload {
+        title: "300 retained messages at QoS 0 in 6 s",
+        quick_s_max: 15,
+        is_durable: false,
+        ..alone("mqtt-flushes", 300, speed::retained_flushes)
+    },
+    Workload {
         title: "500,000 offline sessions with a subscription each",
         quick_s_max: 120,
         ..alone("mqtt-offline", 500_000, size::offline_sessions)

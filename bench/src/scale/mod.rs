@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Measures the engine at scale: 100,000 partitions in two shapes, 10 GB over 10,000 partitions, many queues, millions
-//! of messages, and startup times.
+//! Measures the engine at scale: 100,000 partitions in two shapes, 10 GB over 10,000 partitions, millions of messages,
+//! and startup times.
 //!
 //! Owns: the order of the measurements and their limits.
 //! Must not know: the details of load (`load`), startup timing (`starts`), metrics (`scrape`), AMQP (`queues`) or

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP at scale: many queues, long backlogs and many delayed messages.
+//! AMQP at scale: long backlogs and many delayed messages.
 //!
 //! Owns: creating and draining them.
 //! Must not know: how results are recorded.
 
 use super::{Bench, TIMEOUT, stop};
-use crate::amqp::declare;
 use crate::amqp::drain::{Drain, DrainLoad};
 use rig::amqp::connection::{Connection, LinkError, Sockets};
 use rig::amqp::frames::{self, Arguments, Frame, Properties};
-use rig::amqp::queue::{self, Queue};
+use rig::amqp::queue::Queue;
 use rig::amqp::unconfirmed::Unconfirmed;
 use rig::broker::{Broker, BrokerPlan};
 use rig::now_ms;
@@ -17,15 +16,6 @@ use rig::process;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
-
-const QUEUES: u64 = 1_000_000;
-const QUEUES_MB_MAX: f64 = 1.2 * 1024.0 * 1.048_576;
-/// The audit log's share of one user allows about 15,000 lines.
-const LOG_MB_MAX: f64 = 5.0;
-/// The alerts count a queue as active for up to this time after its last message.
-const SETTLING: Duration = Duration::from_secs(7 * 60);
-const IDLE: Duration = Duration::from_secs(60);
-const IDLE_PERCENT_MAX: f64 = 1.0;
 
 const BODY_BYTES: usize = 100;
 /// Messages consumed from the short queue and from the long one.
@@ -53,19 +43,9 @@ fn amqp(broker: &Broker) -> Result<SocketAddr, String> {
     broker.amqp.ok_or_else(|| "the broker does not speak AMQP".to_owned())
 }
 
-fn ready(connection: &mut Connection, name: &str) -> Result<u32, LinkError> {
-    let ask = Arguments::default().u16(0).short(name).u8(1).table(&[]);
-    let answer = connection.call(frames::QUEUE_DECLARE, &ask, frames::QUEUE_DECLARE_OK)?;
-    let count = answer.get(1 + name.len()..).and_then(<[u8]>::first_chunk);
-    count.map(|count| u32::from_be_bytes(*count)).ok_or(LinkError::Unexpected("a queue without a count"))
-}
-
 impl Bench {
     pub(super) fn queues(&mut self, folder: &Path) -> Result<(), String> {
         let millions = if self.plan.quick { 1 } else { 10 };
-        if self.begin("1,000,000 durable queues, declared by one connection") {
-            self.many_queues(folder)?;
-        }
         if self.begin(&format!("{millions},000,000 messages of {BODY_BYTES} B in one queue")) {
             self.many_ready(folder, millions * 1_000_000)?;
         }
@@ -86,7 +66,7 @@ impl Bench {
     /// Restarts after a kill and times the first response about the queue. Also returns its message count.
     fn queue_again(&mut self, plan: &BrokerPlan, name: &str) -> Result<(Broker, u32), String> {
         let broker = Broker::start(plan, TIMEOUT).map_err(words)?;
-        let count = ready(&mut Connection::open(amqp(&broker)?).map_err(words)?, name).map_err(words)?;
+        let count = Queue::look(&mut Connection::open(amqp(&broker)?).map_err(words)?, name).map_err(words)?;
         self.figure("restart, after kill -9, to first answer", broker.started.elapsed().as_secs_f64(), "s")?;
         self.memory("memory then", &broker)?;
         Ok((broker, count))
@@ -94,44 +74,6 @@ impl Bench {
 
     fn memory(&mut self, what: &str, broker: &Broker) -> Result<(), String> {
         self.figure(what, process::resident_bytes(broker.pid()).map_err(words)? as f64 / 1e6, "MB")
-    }
-
-    fn many_queues(&mut self, folder: &Path) -> Result<(), String> {
-        let plan = self.fresh(folder, "queues").with_amqp();
-        let broker = Broker::start(&plan, TIMEOUT).map_err(words)?;
-        let mut connection = Connection::open(amqp(&broker)?).map_err(words)?;
-        let declared = declare::at_once(&mut connection, "many", QUEUES).map_err(words)?;
-        self.figure("declared", declared.seconds, "s")?;
-        let rss_bytes = process::resident_bytes(broker.pid()).map_err(words)?;
-        self.bound("memory then", rss_bytes as f64 / 1e6, "MB", QUEUES_MB_MAX)?;
-        let log_bytes = std::fs::metadata(&plan.log).map_err(words)?.len();
-        self.bound("log lines", log_bytes as f64 / 1e6, "MB", LOG_MB_MAX)?;
-        self.idle_queues(&broker, &mut connection)?;
-        broker.kill().map_err(words)?;
-        let (broker, _) = self.queue_again(&plan, &queue::name("many", QUEUES - 1))?;
-        stop(broker)?;
-        self.remove(&plan)
-    }
-
-    /// Puts a message into every tenth queue, and leaves the broker alone.
-    fn idle_queues(&mut self, broker: &Broker, connection: &mut Connection) -> Result<(), String> {
-        for number in (0..QUEUES).step_by(10) {
-            let properties = Properties { persistent: true, ..Properties::default() };
-            frames::put_message(&mut connection.out, b"", queue::name("many", number).as_bytes(), properties, b"x");
-        }
-        if ready(connection, &queue::name("many", QUEUES - 10)).map_err(words)? != 1 {
-            return Err("the last queue lacks its message".to_owned());
-        }
-        let percent_during = |time: Duration| {
-            let before_s = process::ran_seconds(broker.pid()).map_err(words)?;
-            std::thread::sleep(time);
-            Ok::<_, String>(
-                (process::ran_seconds(broker.pid()).map_err(words)? - before_s) / time.as_secs_f64() * 100.0,
-            )
-        };
-        let settling = percent_during(SETTLING)?;
-        self.figure("broker CPU for seven minutes after a message to every tenth queue", settling, "% of a core")?;
-        self.bound("broker CPU in the next minute", percent_during(IDLE)?, "% of a core", IDLE_PERCENT_MAX)
     }
 
     fn many_ready(&mut self, folder: &Path, waiting: u64) -> Result<(), String> {

@@ -81,6 +81,7 @@ cargo xtask COMMAND [--install]
   bench leases [--minutes N]          check 2,000 consumers that renew leases while a tenth die each minute
   bench replicated [--alone]          compare three nodes with three of Apache Kafka and of RabbitMQ
   bench terabyte [--only MODE]        measure a restart with 1 TB of invented segments in the bucket
+  bench idle-queues                   measure the memory, the log lines and the CPU time of a million idle queues
   bench sustained [--quick]           measure ten minutes of RocketMQ sends beside all background work
   bench import [--gb N]               compare an import from Apache Kafka with MirrorMaker 2
   bench sites [--seconds N]           measure the lag and the switch of a mirror

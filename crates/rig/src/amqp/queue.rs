@@ -44,10 +44,12 @@ impl Queue {
         Ok(String::from_utf8_lossy(name).into_owned())
     }
 
-    /// Declares passively, which fails for a missing queue.
-    pub fn look(connection: &mut Connection, name: &str) -> Result<(), LinkError> {
+    /// Declares passively, which fails for a missing queue. Returns the number of ready messages.
+    pub fn look(connection: &mut Connection, name: &str) -> Result<u32, LinkError> {
         let arguments = Queue::Classic.arguments(name, PASSIVE);
-        connection.call(frames::QUEUE_DECLARE, &arguments, frames::QUEUE_DECLARE_OK).map(drop)
+        let answer = connection.call(frames::QUEUE_DECLARE, &arguments, frames::QUEUE_DECLARE_OK)?;
+        let count = answer.get(1 + name.len()..).and_then(<[u8]>::first_chunk);
+        count.map(|count| u32::from_be_bytes(*count)).ok_or(LinkError::Unexpected("a queue without a count"))
     }
 
     /// Deletes a queue and returns its message count.
