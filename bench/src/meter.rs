@@ -10,10 +10,15 @@ use rig::process::{self, MachineCpu};
 use std::io;
 use std::iter::Sum;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A run is disturbed if other processes and steal time exceed this share of the CPU. Chosen before any run.
 pub const DISTURBED_PART_MAX: f64 = 0.15;
+
+/// A broker is at rest once it writes less than one step of a slot's preparation in this time.
+const REST: Duration = Duration::from_millis(200);
+const REST_BYTES_MAX: u64 = 1024 * 1024;
+const REST_ATTEMPTS_MAX: u32 = 100;
 
 /// The counters at the start of a run.
 pub struct Meter {
@@ -80,6 +85,24 @@ impl Meter {
             process_bytes: process_bytes.map(|(after, before)| after - before),
         })
     }
+}
+
+/// Waits until fresh nodes have finished their background writes.
+///
+/// On an empty directory, Polylog serves clients at once, and meanwhile fills about 130 MB of WAL slots. That happens
+/// once in a broker's life, but would be a quarter of the CPU time in a light load of a second or two.
+///
+/// # Errors
+/// The nodes still write after 20 s.
+pub fn wait_for_rest(pids: &[u32]) -> io::Result<()> {
+    for _ in 0..REST_ATTEMPTS_MAX {
+        let before_bytes = total(pids, process::written_bytes)?;
+        std::thread::sleep(REST);
+        if total(pids, process::written_bytes)? - before_bytes < REST_BYTES_MAX {
+            return Ok(());
+        }
+    }
+    Err(io::Error::other("the broker keeps writing without a load"))
 }
 
 /// The sum of a counter over several processes.

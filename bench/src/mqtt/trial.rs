@@ -7,7 +7,7 @@
 use super::mosquitto::Mosquitto;
 use super::workload::Workload;
 use super::{MOSQUITTO, MqttPlan};
-use crate::meter::Meter;
+use crate::meter::{self, Meter};
 use crate::outcome::ClientOutcome;
 use crate::results::{BoundFigure, RunFigures, StartFigures};
 use rig::broker::{Broker, BrokerPlan};
@@ -50,7 +50,10 @@ impl Trial {
         };
         let time = Duration::from_millis(if bench.quick { 1_500 } else { 10_000 }) * bench.percent / 100;
         let count = (workload.count * bench.percent as usize).div_ceil(100);
-        Ok(Trial { server, plan, folder, deadline, time, count, workload, run: None, bounds: Vec::new(), start: None })
+        let trial =
+            Trial { server, plan, folder, deadline, time, count, workload, run: None, bounds: Vec::new(), start: None };
+        meter::wait_for_rest(&[trial.pid()])?;
+        Ok(trial)
     }
 
     pub fn polylog(&mut self) -> io::Result<&mut Broker> {

@@ -43,6 +43,7 @@ impl Trial<'_> {
             Nodes::Three => replicated::start_polylog(program, self.folder)?,
         };
         let pids: Vec<_> = nodes.iter().map(Broker::pid).collect();
+        meter::wait_for_rest(&pids)?;
         let figures = self.after_warm_up(|name, time| {
             let owner = if let [node] = &nodes[..] { node } else { replicated::owner(&nodes)? };
             let address = owner.amqp.ok_or("no AMQP listener")?;
@@ -77,6 +78,7 @@ impl Trial<'_> {
     pub fn on_nats(&self, program: &Path, sync: SyncInterval) -> Outcome<RunFigures> {
         let servers = NatsServer::start(program, self.folder, self.workload.nodes as usize, sync)?;
         let pids: Vec<_> = servers.iter().map(NatsServer::pid).collect();
+        meter::wait_for_rest(&pids)?;
         let figures = self.after_warm_up(|name, time| {
             let mut stream =
                 Stream::create(servers.iter().map(|server| server.address).collect(), name, self.workload)?;
