@@ -59,7 +59,7 @@ pub const NIGHTLY: &[(&str, u64, u64)] = &[
     ("partition-moves --shards 2 --require-sometimes", 1_700, 5),
     ("balance", 50, 2),
     ("overload --shards 2 --require-sometimes", 1_500, 1),
-    ("cut --shards 3 --require-sometimes", 1_500, 1),
+    ("cut --shards 2 --require-sometimes", 1_500, 1),
     ("events --shards 2 --require-sometimes", 400, 2),
     ("sqs --require-sometimes", 400, 1),
     ("mirrors", 1_000, 3),

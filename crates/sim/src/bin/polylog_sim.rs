@@ -133,7 +133,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
                 "--seed" => arguments.seed = Some(number()?),
                 "--seeds" => arguments.seeds = number()?,
                 "--from" => arguments.from = number()?,
-                "--shards" => arguments.shards = number()?.clamp(1, 2) as u32,
+                "--shards" => match number()? {
+                    count @ 1..=2 => arguments.shards = count as u32,
+                    count => return Err(format!("--shards {count}: a scenario runs on 1 shard or on 2")),
+                },
                 "--jobs" => arguments.jobs = number()?.max(1),
                 "--keep" => {
                     arguments.keep = Some(parse_list(&value).ok_or_else(|| format!("--keep {value}: not a list"))?)
