@@ -62,6 +62,12 @@ pub const NIGHTLY: &[(&str, u64, u64)] = &[
     ("cut --shards 2 --require-sometimes", 1_500, 1),
     ("events --shards 2 --require-sometimes", 400, 2),
     ("sqs --require-sometimes", 400, 1),
+    ("leases --shards 2 --require-sometimes", 3_000, 1),
+    ("share --shards 2 --require-sometimes", 1_000, 1),
+    ("rocketmq --require-sometimes", 1_000, 1),
+    ("mqtt --require-sometimes", 1_500, 1),
+    ("line", 3_000, 1),
+    ("shards --shards 2", 1_000, 1),
     ("mirrors", 1_000, 3),
     ("copies", 1_000, 2),
     ("encrypted", 1_000, 2),
@@ -75,4 +81,18 @@ pub const NIGHTLY: &[(&str, u64, u64)] = &[
 pub fn in_full_run(scenario: &str) -> Result<[u32; 2], String> {
     let row = FULL.iter().find(|(name, _)| *name == scenario);
     row.map(|(_, seeds)| *seeds).ok_or_else(|| format!("the scenario {scenario} needs a row in {}", file!()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The full run demands a row of [`FULL`] for every scenario that the simulator lists.
+    #[test]
+    fn every_scenario_runs_at_night_too() {
+        for (scenario, _) in FULL {
+            let is_run = NIGHTLY.iter().any(|(arguments, ..)| arguments.split(' ').next() == Some(scenario));
+            assert!(is_run, "{scenario} needs a row in NIGHTLY");
+        }
+    }
 }
