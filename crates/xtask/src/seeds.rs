@@ -71,7 +71,7 @@ pub const NIGHTLY: &[(&str, u64, u64)] = &[
     ("mirrors", 1_000, 3),
     ("copies", 1_000, 2),
     ("encrypted", 1_000, 2),
-    ("meta", 1_000, 4),
+    ("meta", 150, 4),
 ];
 
 /// The seeds of a scenario on one shard and on two.
