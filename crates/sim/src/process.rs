@@ -427,7 +427,7 @@ impl Process {
             self.clock.record(11, [index as u64, tag.0, 0], format_args!("shard {index} blob {} done", tag.0));
             busy = true;
             let for_shard = match &mut self.tier {
-                Some(tier) => tier.handle_local(unit.id, tag, done),
+                Some(tier) => tier.handle_local(unit.id, tag, done, unit.reads.contains_key(&tag.0)),
                 None => Some(done),
             };
             for_shard.into_iter().for_each(|done| unit.blob_done(now, self.tier.as_mut(), tag, done));

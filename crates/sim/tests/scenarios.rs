@@ -38,6 +38,12 @@ fn compacted_topics_keep_the_last_of_each_key_on_two_shards() {
 }
 
 #[test]
+fn a_compaction_downloads_damaged_bytes_again() {
+    clean("tiered", 1_798_806_827_707..1_798_806_827_708, 2);
+    clean("transactions-bucket", 1_798_807_045_659..1_798_807_045_660, 1);
+}
+
+#[test]
 fn timed_leases_keep_their_guarantees_on_one_shard_and_on_four() {
     clean("leases", 1..6, 1);
     clean("leases", 101..104, 4);

@@ -26,8 +26,16 @@ pub struct BucketReads {
 }
 
 enum Order {
-    Get { name: BlobName, at: u64, len: u32, answer: oneshot::Sender<BlobDone> },
+    Get(Get),
+    GetUncached(Get),
     Forget(BlobName, Range<u64>),
+}
+
+struct Get {
+    name: BlobName,
+    at: u64,
+    len: u32,
+    answer: oneshot::Sender<BlobDone>,
 }
 
 pub fn cache_bytes_max(settings: &Settings) -> u64 {
@@ -49,22 +57,26 @@ impl BucketReads {
         BucketReads { orders }
     }
 
-    /// Reads unverified bytes.
-    pub async fn get(&self, name: BlobName, at: u64, len: u32) -> BlobDone {
-        let (answer, done) = oneshot::channel();
-        self.order(Order::Get { name, at, len, answer });
-        done.await.unwrap_or(BlobDone::Got(Err(StorageError::Closed)))
+    /// Reads unverified bytes past the cache, so that a second read can mend the damage of a download.
+    pub async fn get_uncached(&self, name: BlobName, at: u64, len: u32) -> BlobDone {
+        self.get(Order::GetUncached, name, at, len).await
     }
 
     /// Reads and verifies the remaining blocks. Damaged chunks leave the cache, and are downloaded again.
     pub async fn blocks(&self, mut read: BlockRead) -> VerifiedBlocks {
         loop {
             while let Some(BlobOp::Get { name, at, len }) = read.next_op() {
-                read.take(self.get(name, at, len).await);
+                read.take(self.get(Order::Get, name, at, len).await);
             }
             let Some((name, range)) = read.retry_damaged() else { return read.finish() };
             self.order(Order::Forget(name, range));
         }
+    }
+
+    async fn get(&self, order: fn(Get) -> Order, name: BlobName, at: u64, len: u32) -> BlobDone {
+        let (answer, done) = oneshot::channel();
+        self.order(order(Get { name, at, len, answer }));
+        done.await.unwrap_or(BlobDone::Got(Err(StorageError::Closed)))
     }
 
     fn order(&self, order: Order) {
@@ -85,9 +97,13 @@ async fn serve(
         tokio::select! {
             () = driver.turn(&mut cache) => {}
             order = inbox.recv() => match order {
-                Some(Order::Get { name, at, len, answer }) => {
+                Some(Order::Get(Get { name, at, len, answer })) => {
                     readers.insert(tag, answer);
                     cache.get(tag, name, at, len);
+                }
+                Some(Order::GetUncached(Get { name, at, len, answer })) => {
+                    readers.insert(tag, answer);
+                    cache.get_uncached(tag, name, at, len);
                 }
                 Some(Order::Forget(name, range)) => cache.forget(name, range),
                 None => return,

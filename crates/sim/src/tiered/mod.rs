@@ -141,12 +141,20 @@ impl DrivenTier {
     }
 
     /// Takes a result of the local blobs, or returns the result for the shard.
-    pub fn handle_local(&mut self, shard: ShardId, tag: BlobTag, done: BlobDone) -> Option<BlobDone> {
+    /// As in the node, only the operations of a [`BlockRead`] use the cache.
+    pub fn handle_local(
+        &mut self,
+        shard: ShardId,
+        tag: BlobTag,
+        done: BlobDone,
+        is_block_read: bool,
+    ) -> Option<BlobDone> {
         match self.local_ops.remove(&(shard, tag)) {
             Some(op) if Tier::handles(&op) => self.tier.handle_local(shard, tag, done),
             Some(BlobOp::Get { name, at, len }) if tiered::is_evicted(name, &done) => {
                 self.saw("evicted segment read");
-                self.cache.get(BlobTag(u64::from(shard.0) << SHARD_SHIFT | tag.0), name, at, len);
+                let get = if is_block_read { ReadCache::get } else { ReadCache::get_uncached };
+                get(&mut self.cache, BlobTag(u64::from(shard.0) << SHARD_SHIFT | tag.0), name, at, len);
             }
             _ => return Some(done),
         }

@@ -240,7 +240,7 @@ fn step(name: BlobName, step: UploadStep) -> Request {
     Request::Upload { key: names::blob(name), step }
 }
 
-fn exact_read(name: BlobName, at: u64, len: u32, outcome: Outcome) -> Result<Bytes, StorageError> {
+pub(super) fn exact_read(name: BlobName, at: u64, len: u32, outcome: Outcome) -> Result<Bytes, StorageError> {
     match outcome {
         Ok(Answer::Object { bytes, object_len }) if at.saturating_add(len.into()) <= object_len => Ok(bytes),
         Ok(Answer::Object { object_len, .. }) => {

@@ -4,9 +4,13 @@
 //! Owns: the size of a chunk, and the bound on held and arriving chunks together.
 //! Must not know: the contents of blobs. The reader checks the bytes, and calls `forget` after damage.
 //!
+//! A download can damage bytes, and the cache would serve them until somebody reports the damage. A reader that cannot
+//! report it, such as a merge, therefore reads past the cache.
+//!
 //! A request costs the same money and nearly the same time for 64 KiB as for 4 MiB. The cache avoids the disk, so that
 //! old records never compete with the WAL's syncs. An answer is a copy, because a slice would pin its whole chunk.
 
+use super::blobs::exact_read;
 use super::names;
 use super::retry::Retrier;
 use super::store::{Answer, Outcome, Request, Span, StoreClient, StoreRequestId};
@@ -36,8 +40,8 @@ pub struct ReadCache {
     use_count: u64,
     /// The reads that wait for each queued or arriving chunk.
     wanted: BTreeMap<ChunkKey, Vec<u64>>,
-    queue: VecDeque<ChunkKey>,
-    downloads: Retrier<ChunkKey>,
+    queue: VecDeque<Download>,
+    downloads: Retrier<Download>,
     reads: BTreeMap<u64, Read>,
     read_count: u64,
     done: VecDeque<(BlobTag, BlobDone)>,
@@ -55,6 +59,18 @@ pub struct CacheStats {
 
 /// A blob, and the position at which the chunk starts.
 type ChunkKey = (BlobName, u64);
+
+#[derive(Clone, Copy, Debug)]
+enum Download {
+    Chunk(ChunkKey),
+    /// One read of [`ReadCache::get_uncached`]. The position and the length are those of the clear text.
+    Uncached {
+        tag: BlobTag,
+        name: BlobName,
+        at: u64,
+        len: u32,
+    },
+}
 
 #[derive(Debug)]
 struct Read {
@@ -108,11 +124,19 @@ impl ReadCache {
             } else {
                 self.stats.misses += 1;
                 if !self.wanted.contains_key(&chunk) {
-                    self.queue.push_back(chunk);
+                    self.queue.push_back(Download::Chunk(chunk));
                 }
                 self.wanted.entry(chunk).or_default().push(read);
             }
         }
+    }
+
+    /// Like [`ReadCache::get`], but downloads just these bytes, and neither uses nor keeps a chunk.
+    pub fn get_uncached(&mut self, tag: BlobTag, name: BlobName, at: u64, len: u32) {
+        if len == 0 {
+            return self.done.push_back((tag, BlobDone::Got(Ok(Bytes::new()))));
+        }
+        self.queue.push_back(Download::Uncached { tag, name, at, len });
     }
 
     /// Drops the chunks that hold these positions.
@@ -177,10 +201,13 @@ impl ReadCache {
 
     fn start_downloads(&mut self) {
         while self.downloads.len() < DOWNLOADS_MAX
-            && let Some((name, at)) = self.queue.pop_front()
+            && let Some(download) = self.queue.pop_front()
         {
-            let span = Span::Range { at, len: self.chunk_bytes as u32 };
-            self.downloads.send((name, at), Request::Get { key: names::blob(name), span });
+            let (name, (at, len)) = match download {
+                Download::Chunk((name, at)) => (name, (at, self.chunk_bytes as u32)),
+                Download::Uncached { name, at, len, .. } => (name, self.cipher.stored_range(at, len)),
+            };
+            self.downloads.send(download, Request::Get { key: names::blob(name), span: Span::Range { at, len } });
         }
         while self.stats.held_bytes + self.downloads.len() as u64 * self.chunk_bytes > self.bytes_max
             && let Some((_, oldest)) = self.by_use.first_key_value()
@@ -198,7 +225,14 @@ impl StoreClient for ReadCache {
 
     fn handle_outcome(&mut self, now_us: u64, id: StoreRequestId, outcome: Outcome) {
         let Some(settled) = self.downloads.handle_outcome(now_us, id, outcome) else { return };
-        let chunk = settled.tag;
+        let chunk = match settled.tag {
+            Download::Chunk(chunk) => chunk,
+            Download::Uncached { tag, name, at, len } => {
+                let (stored_at, stored_len) = self.cipher.stored_range(at, len);
+                let stored = exact_read(name, stored_at, stored_len, settled.outcome);
+                return self.done.push_back((tag, BlobDone::Got(self.cipher.open_exact(name, at, len, stored))));
+            }
+        };
         let name = settled.request.key().to_owned();
         let reads = self.wanted.remove(&chunk).unwrap_or_default();
         let error = match settled.outcome {
@@ -270,6 +304,21 @@ mod tests {
         assert_eq!(read(&mut cache, &mut store_of(b"good"), 0, 4), BlobDone::Got(Ok("evil".into())));
         cache.forget(segment(1), 2..3);
         assert_eq!(read(&mut cache, &mut store_of(b"good"), 0, 4), BlobDone::Got(Ok("good".into())));
+    }
+
+    #[test]
+    fn an_uncached_read_neither_gets_nor_leaves_a_damaged_chunk() {
+        let read_uncached = |cache: &mut ReadCache, object: &[u8]| {
+            cache.get_uncached(BlobTag(0), segment(1), 1, 3);
+            store_of(object).serve(0, cache);
+            cache.poll_done().unwrap().1
+        };
+        let mut cache = ReadCache::new(1, BYTES_MAX);
+        assert_eq!(read_uncached(&mut cache, b"evil"), BlobDone::Got(Ok("vil".into())));
+        assert_eq!(cache.stats().held_bytes, 0);
+        read(&mut cache, &mut store_of(b"evil"), 0, 4);
+        assert_eq!(read_uncached(&mut cache, b"good"), BlobDone::Got(Ok("ood".into())));
+        assert!(matches!(read_uncached(&mut cache, b"cut"), BlobDone::Got(Err(StorageError::Corrupt(_)))));
     }
 
     #[test]

@@ -143,11 +143,12 @@ impl Tiering {
         self.send(Input::Local(shard, tag, done));
     }
 
-    /// Reads from an evicted segment, and answers the shard.
+    /// Reads from an evicted segment for a merge or a compaction, and answers the shard.
     pub fn get(&self, node: &Arc<Node>, tag: BlobTag, name: BlobName, at: u64, len: u32) {
         let reads = self.reads.clone();
         let own = node.clone();
-        node.runtime.spawn(async move { answer(&own, name.shard, Mail::Blob(tag, reads.get(name, at, len).await)) });
+        node.runtime
+            .spawn(async move { answer(&own, name.shard, Mail::Blob(tag, reads.get_uncached(name, at, len).await)) });
     }
 
     /// Continues a read whose segment was evicted, and answers the shard.
