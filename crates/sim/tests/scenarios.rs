@@ -44,6 +44,11 @@ fn a_compaction_downloads_damaged_bytes_again() {
 }
 
 #[test]
+fn a_mirror_that_is_promoted_while_it_copies_a_partition_anew_loses_no_record() {
+    clean("partition-moves", 1_798_807_271_814..1_798_807_271_815, 2);
+}
+
+#[test]
 fn timed_leases_keep_their_guarantees_on_one_shard_and_on_four() {
     clean("leases", 1..6, 1);
     clean("leases", 101..104, 4);

@@ -6,7 +6,7 @@
 //! 2. No site shows a refused or aborted record. A record that a client has appended is stored once, beside orphans.
 //! 3. Each mirror ends with the primary site's topics, offsets, queues and users.
 //! 4. Removals follow records: the position of a group or a copy never lies behind a record that its site lacks.
-//!    After several forced promotions, that record may be an orphan.
+//!    After several forced promotions, that record may be an orphan, or lie in a partition that is set aside.
 //! 5. A site's term never falls.
 //!
 //! Up to one forced promotion: an offset names the same record on every site and at all times.
@@ -245,7 +245,20 @@ impl Run {
         let Some(Some(number)) = work::committed_number(&client).await else { return Ok(()) };
         let found = self.read(&client, 0).await?;
         let is_missing = found.is_some_and(|found| found.iter().all(|seen| seen.number != number));
-        if is_missing && self.site_status(site) == Some(site_status) { Err(ahead(number)) } else { Ok(()) }
+        if !is_missing || self.site_status(site) != Some(site_status) {
+            return Ok(());
+        }
+        // A site in the middle of its failback may have set the whole partition aside, and not yet have copied it anew.
+        let is_repeated_promotion = self.book.borrow().promotion_count > 1;
+        if is_repeated_promotion {
+            // A site that has just gone down cannot tell. The last judgement then looks for the record.
+            let Ok(partitions) = self.partitions_with_orphans(site).await else { return Ok(()) };
+            let mut set_aside = partitions.iter().filter(|(row, _)| row.kept.is_some());
+            if set_aside.any(|(_, records)| records.iter().any(|seen| seen.number == number)) {
+                return Ok(());
+            }
+        }
+        Err(ahead(number))
     }
 
     async fn contents(&self, site: usize) -> Result<Contents, String> {
@@ -287,6 +300,16 @@ impl Run {
     }
 
     async fn add_orphans_of_topics(&self, site: usize, numbers: &mut BTreeSet<u64>) -> Checked {
+        for (row, records) in self.partitions_with_orphans(site).await? {
+            let is_orphan = |seen: &&Seen| row.holds(&Header { base_offset: Offset(seen.offset), ..seen.header });
+            numbers.extend(records.iter().filter(is_orphan).map(|seen| seen.number));
+        }
+        Ok(())
+    }
+
+    /// Each such partition with all its records.
+    async fn partitions_with_orphans(&self, site: usize) -> Result<Vec<(logs::Orphans, Vec<Seen>)>, String> {
+        let mut partitions = Vec::new();
         let client = self.stage.connect(site);
         let catalog = client.catalog().ok_or("a site is down")?;
         for shard in catalog.shards_of(client.ctx.namespace).collect::<Vec<_>>() {
@@ -297,11 +320,10 @@ impl Run {
             };
             for row in rows {
                 let records = self.stage.read_partition(site, (shard, row.partition)).await?;
-                let is_orphan = |seen: &&Seen| row.holds(&Header { base_offset: Offset(seen.offset), ..seen.header });
-                numbers.extend(records.iter().filter(is_orphan).map(|seen| seen.number));
+                partitions.push((row, records));
             }
         }
-        Ok(())
+        Ok(partitions)
     }
 
     async fn add_orphans_of_queues(&self, site: usize, numbers: &mut BTreeSet<u64>) -> Option<()> {
