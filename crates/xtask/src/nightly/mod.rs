@@ -191,8 +191,7 @@ fn run(
         .current_dir(&workspace.root);
     let kept = process::keep(&mut limited, &workspace.log(&format!("nightly {words}")));
     let took = begun.elapsed();
-    let line = kept.output.lines().rev().map(str::trim).find(|line| !line.is_empty()).unwrap_or("nothing");
-    let line = line.replace(&format!("{}/", workspace.root.display()), "");
+    let line = last_line(&kept).replace(&format!("{}/", workspace.root.display()), "");
     let is_over = took >= Duration::from_secs(minutes_max * 60);
     Ok(StepResult {
         command,
@@ -203,6 +202,14 @@ fn run(
         seconds: took.as_secs(),
         last_line: if is_over { format!("timed out after {minutes_max} min; {line}") } else { line },
     })
+}
+
+/// The line that tells how a step has ended. A failed step often prints more after its verdict, and its output ends
+/// with the exit status of `timeout`.
+fn last_line(kept: &process::Captured) -> &str {
+    let lines = || kept.output.lines().rev().map(str::trim).filter(|line| !line.is_empty());
+    let verdict = lines().find(|line| !kept.ok && line.contains("FAILED"));
+    verdict.or_else(|| lines().find(|line| !line.starts_with("(timeout "))).unwrap_or("nothing")
 }
 
 #[cfg(test)]
@@ -216,6 +223,14 @@ mod tests {
     fn a_night_uses_new_seeds() {
         let options = ["test --full", "sim rot --seeds 5", "sim --planted"].map(seed_option);
         assert_eq!(options, [Some("--seed"), Some("--from"), None]);
+    }
+
+    #[test]
+    fn the_record_of_a_failed_step_keeps_its_verdict() {
+        let line = |ok, output: &str| last_line(&process::Captured { ok, output: output.to_owned() }).to_owned();
+        assert_eq!(line(true, "1 FAILED, as planted\nclean\n\n"), "clean");
+        assert_eq!(line(false, "seed 7 FAILED\nreplay it\n(timeout 60 sim: exit status: 1)\n"), "seed 7 FAILED");
+        assert_eq!(line(false, "799 of 1500 seeds\n(timeout 60 sim: exit status: 124)\n"), "799 of 1500 seeds");
     }
 
     #[test]
