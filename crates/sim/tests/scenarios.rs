@@ -49,6 +49,11 @@ fn a_mirror_that_is_promoted_while_it_copies_a_partition_anew_loses_no_record() 
 }
 
 #[test]
+fn a_fifo_queue_knows_a_retry_through_a_node_that_lags_behind_an_upgrade() {
+    clean("sqs", 1_798_807_596_496..1_798_807_596_497, 1);
+}
+
+#[test]
 fn timed_leases_keep_their_guarantees_on_one_shard_and_on_four() {
     clean("leases", 1..6, 1);
     clean("leases", 101..104, 4);

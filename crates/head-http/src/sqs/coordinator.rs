@@ -59,6 +59,9 @@ pub enum NotStored {
     /// The queue has reached a length limit.
     QueueFull,
     Refused(QueueError),
+    /// The request lacks [`Request::created_s`], although another node has already sent a request of format 5. The
+    /// sender must repeat the request with that field.
+    OutdatedFormat,
 }
 
 /// One result for each message of a request. Empty for a malformed request.
@@ -69,11 +72,14 @@ pub struct Sequencer {
     ids: Deduplicator,
     /// The request between its inline command and the inline command's result.
     acting: Option<(ConnectionId, RequestId, Plan)>,
+    /// A pair of format 5 has been stored. The nodes learn of a new format one after the other, so a client can send
+    /// through a node that knows of it, and retry through a node that does not. That retry could not find the first id.
+    has_format_5: bool,
 }
 
 impl Default for Sequencer {
     fn default() -> Sequencer {
-        Sequencer { ids: Deduplicator::new(WHICH, WINDOW_MS), acting: None }
+        Sequencer { ids: Deduplicator::new(WHICH, WINDOW_MS), acting: None, has_format_5: false }
     }
 }
 
@@ -90,8 +96,12 @@ struct Plan {
 
 impl Request {
     pub fn encode(&self) -> Bytes {
-        let mut input = borsh::to_vec(self).expect("a vector takes every write");
-        input.extend(self.created_s.into_iter().flat_map(u64::to_le_bytes));
+        Request::with_created_s(borsh::to_vec(self).expect("a vector takes every write"), self.created_s)
+    }
+
+    /// Completes an encoded request that lacks [`Request::created_s`].
+    pub fn with_created_s(mut input: Vec<u8>, created_s: Option<u64>) -> Bytes {
+        input.extend(created_s.into_iter().flat_map(u64::to_le_bytes));
         input.into()
     }
 
@@ -199,6 +209,9 @@ impl Coordinator for Sequencer {
     fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let CoordinatorCall { now, ctx, request_id, input, .. } = call;
         let Some(request) = Request::decode(input) else { return call.reply(encode(&Answer::new())) };
+        if self.has_format_5 && request.created_s.is_none() {
+            return call.reply(encode(&vec![Err(NotStored::OutdatedFormat); request.messages.len()]));
+        }
         let plan = self.plan(now, ctx, &request);
         let duplicates = plan.duplicates(&request);
         if plan.new.is_empty() {
@@ -278,6 +291,7 @@ impl StateStore for Sequencer {
     }
 
     fn apply(&mut self, pair: &KvPair) {
+        self.has_format_5 |= !matches!(self.ids.mirroring(&pair.key), Mirroring::Stays);
         self.ids.apply(pair);
     }
 
@@ -360,6 +374,18 @@ mod tests {
         assert_eq!(send(&mut restarted, at(WINDOW_MS + 2), "a", 0), (again, 0), "the older note's end keeps the id");
         sweep(&mut restarted, at(2 * WINDOW_MS + 1));
         assert_eq!((restarted.held_bytes(), restarted.poll_timeout()), (0, None));
+    }
+
+    #[test]
+    fn a_node_that_has_not_learned_of_format_5_cannot_store_a_duplicate() {
+        let mut machine = Sequencer::default();
+        let mut restarted = Sequencer::default();
+        let [before_upgrade, after_upgrade] = [at(1), at(2)];
+        send(&mut machine, after_upgrade, "a", 0);
+        machine.snapshot(&mut |pair| restarted.apply(&pair));
+        for machine in [&mut machine, &mut restarted] {
+            assert_eq!(send(machine, before_upgrade, "a", 0), (vec![Err(NotStored::OutdatedFormat)], 0));
+        }
     }
 
     #[test]

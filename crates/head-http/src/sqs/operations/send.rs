@@ -13,6 +13,7 @@ use crate::sqs::queue::{self, Queue, Use};
 use crate::sqs::record::{self, Envelope, Outgoing};
 use crate::sqs::table::{DELAY_S, MESSAGE_BYTES};
 use crate::sqs::wire::{Code, Digests, NewMessage, Sent, SqsError};
+use bytes::Bytes;
 use contract::users::ANONYMOUS;
 use kernel::api::queue::{QueueError, Routed};
 use kernel::auth::Sender;
@@ -138,15 +139,13 @@ impl Service {
             messages: messages.into_iter().map(|(message, _)| message).collect(),
         };
         let input = request.encode();
+        let outdated_input = request.created_s.is_none().then(|| input.clone());
         drop(request);
-        let command = Command::PublishVia { which: coordinator::WHICH, input };
-        let Reply::Coordinated(answer) =
-            queue::sender(&self.call, queue.name()).ask(self.call.home_shard(), command).await
-        else {
-            return Err(errors::wrong_reply());
-        };
-        let answer: Answer =
-            borsh::from_slice(&answer.map_err(errors::of_coordinator)?).map_err(|_| errors::wrong_reply())?;
+        let mut answer = self.ask_sequencer(queue, input).await?;
+        if let Some(input) = outdated_input.filter(|_| answer.contains(&Err(NotStored::OutdatedFormat))) {
+            let input = Request::with_created_s(input.into(), Some(queue.attributes.created_s()));
+            answer = self.ask_sequencer(queue, input).await?;
+        }
         let result = |result| match result {
             Ok(Accepted { id, sequence }) => Ok((id, Some(sequence))),
             Err(NotStored::NoMemory(full)) => {
@@ -154,8 +153,19 @@ impl Service {
             }
             Err(NotStored::QueueFull) => Err(errors::queue_full()),
             Err(NotStored::Refused(error)) => Err(errors::of(error)),
+            Err(NotStored::OutdatedFormat) => Err(errors::wrong_reply()),
         };
         Ok(answer.into_iter().map(result).collect())
+    }
+
+    async fn ask_sequencer(&self, queue: &Queue, input: Bytes) -> Outcome<Answer> {
+        let command = Command::PublishVia { which: coordinator::WHICH, input };
+        let Reply::Coordinated(answer) =
+            queue::sender(&self.call, queue.name()).ask(self.call.home_shard(), command).await
+        else {
+            return Err(errors::wrong_reply());
+        };
+        borsh::from_slice(&answer.map_err(errors::of_coordinator)?).map_err(|_| errors::wrong_reply())
     }
 }
 
