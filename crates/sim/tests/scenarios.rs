@@ -54,6 +54,11 @@ fn a_fifo_queue_knows_a_retry_through_a_node_that_lags_behind_an_upgrade() {
 }
 
 #[test]
+fn a_crash_in_a_wide_fan_out_repeats_no_message_at_qos_0() {
+    clean("mqtt", 1_798_807_775_737..1_798_807_775_738, 1);
+}
+
+#[test]
 fn timed_leases_keep_their_guarantees_on_one_shard_and_on_four() {
     clean("leases", 1..6, 1);
     clean("leases", 101..104, 4);

@@ -59,7 +59,8 @@ struct Publisher {
 #[derive(Debug)]
 enum Kind {
     Publish(Box<Publisher>),
-    /// A copy for volatile queues alone is not stored.
+    /// A copy for volatile queues alone is not stored, and neither is a best-effort copy. Its consumers get it before
+    /// their slice's frame is durable, so a start that resumed the slice would deliver it a second time.
     Copy {
         is_stored: bool,
     },
@@ -119,7 +120,8 @@ impl Fanout {
     fn take(&mut self, name: PartitionId, is_wanted: impl Fn(&PartitionId) -> bool) -> Part {
         let mut rest = self.slices.remove(&name).unwrap_or_default();
         let queues: Vec<_> = rest.extract_if(.., |id| is_wanted(id)).collect();
-        let entry = (self.is_copy() && has_durable(&queues)).then(|| slice_entry(self.number, name, &rest));
+        let is_stored = matches!(self.kind, Kind::Copy { is_stored: true });
+        let entry = (is_stored && has_durable(&queues)).then(|| slice_entry(self.number, name, &rest));
         if !rest.is_empty() {
             self.slices.insert(name, rest);
         }
@@ -344,7 +346,7 @@ impl QueueOps<'_> {
             return (routed, lsn);
         }
         routed.queues += later.len() as u32;
-        let is_stored = has_durable(&later);
+        let is_stored = has_durable(&later) && !incoming.is_best_effort;
         let fanout = self.new_fanout(Kind::Copy { is_stored }, &later, incoming);
         if is_stored {
             let stored = fanout.slices.iter().filter(|(_, slice)| has_durable(slice));
