@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1031;
+    const MINUTES_MAX: u64 = 1037;
 
     #[test]
     fn a_night_uses_new_seeds() {
