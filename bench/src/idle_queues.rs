@@ -21,7 +21,8 @@ const NAMES: &str = "many";
 const QUEUE_COUNT: u64 = 1_000_000;
 /// One queue in this many gets a message.
 const FILLED_STEP: u64 = 10;
-const MEMORY_MB_MAX: f64 = 1.2 * 1024.0 * 1.048_576;
+/// 1.2 GiB.
+const MEMORY_MB_MAX: f64 = 1_288.0;
 /// The audit log's share of one user allows about 15,000 lines.
 const LOG_MB_MAX: f64 = 5.0;
 /// The alerts count a queue as active for up to this time after its last message.
