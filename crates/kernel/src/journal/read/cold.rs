@@ -349,6 +349,22 @@ impl Journal {
         self.effects.push_back(Effect::Blob(tag, op));
     }
 
+    /// Reads contiguous blocks for a compaction, which makes one read for each run, however small.
+    ///
+    /// For an evicted segment, only a verified read may use the driver's cache of the bucket. Without that cache, each
+    /// run would cost a request.
+    pub(in crate::journal) fn start_compaction_read(&mut self, range: BlockRange) {
+        let shard = self.config.shard;
+        if !self.segments.is_evicted(range.segment) {
+            let op = BlobOp::Get { name: range.file(shard), at: range.at(), len: range.bytes() };
+            return self.start_blob(BlobUse::CompactRead { range }, op);
+        }
+        // The compaction wants the stored bytes, and translates the offsets itself.
+        let read = BlockRead::new(shard, BlockRange { shift: None, ..range.clone() });
+        let tag = self.cold.begin(BlobUse::CompactRead { range });
+        self.effects.push_back(Effect::Blocks(tag, read));
+    }
+
     /// Serves a cold read from the cache, from a prefetch in flight, or from storage.
     pub(super) fn read_blocks(
         &mut self,
@@ -604,6 +620,12 @@ impl Journal {
             Some(BlobUse::Ahead { range }) => {
                 self.cold.aheads.remove(&tag.0);
                 self.keep_fresh(now, Class::Ahead, &range, &checked);
+            }
+            // As in `blob_done`, no job goes on after a WAL failure.
+            Some(BlobUse::CompactRead { .. }) if self.failed => {}
+            Some(BlobUse::CompactRead { range }) => {
+                let bytes = Vec::from_iter(checked.chunks.into_iter().map(|chunk| chunk.bytes)).concat();
+                self.compaction_read_done(range, checked.stopped.map_or(Ok(bytes.into()), Err));
             }
             what => debug_assert!(what.is_none(), "{what:?} was answered with blocks"),
         }

@@ -576,9 +576,7 @@ impl Journal {
                     }
                     return;
                 }
-                let name = range.file(self.config.shard);
-                let op = BlobOp::Get { name, at: range.at(), len: range.bytes() };
-                self.start_blob(BlobUse::CompactRead { range }, op);
+                self.start_compaction_read(range);
             }
         }
     }

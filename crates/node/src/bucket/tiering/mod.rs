@@ -143,7 +143,7 @@ impl Tiering {
         self.send(Input::Local(shard, tag, done));
     }
 
-    /// Reads from an evicted segment for a merge or a compaction, and answers the shard.
+    /// Reads from an evicted segment for a merge, and answers the shard.
     pub fn get(&self, node: &Arc<Node>, tag: BlobTag, name: BlobName, at: u64, len: u32) {
         let reads = self.reads.clone();
         let own = node.clone();
