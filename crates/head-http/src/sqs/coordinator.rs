@@ -147,6 +147,10 @@ impl Plan {
 }
 
 impl Sequencer {
+    fn is_outdated(&self, request: &Request) -> bool {
+        self.has_format_5 && request.created_s.is_none()
+    }
+
     fn earlier(&self, now: Now, namespace: Option<NamespaceId>, fingerprint: Fingerprint) -> Option<Accepted> {
         self.ids.find(now, namespace, fingerprint).map(|(sequence, id)| Accepted { id, sequence })
     }
@@ -201,7 +205,7 @@ impl Coordinator for Sequencer {
     }
 
     fn intent(&self, now: Now, ctx: &Ctx, input: &Bytes) -> Option<Intent> {
-        let request = Request::decode(input)?;
+        let request = Request::decode(input).filter(|request| !self.is_outdated(request))?;
         let plan = Some(self.plan(now, ctx, &request)).filter(|plan| !plan.new.is_empty())?;
         Some(Intent { route: request.envelope.route(now.wall_ms, plan.new_messages(&request)), may_be_refused: true })
     }
@@ -209,7 +213,7 @@ impl Coordinator for Sequencer {
     fn handle(&mut self, call: CoordinatorCall<'_>) -> Decision {
         let CoordinatorCall { now, ctx, request_id, input, .. } = call;
         let Some(request) = Request::decode(input) else { return call.reply(encode(&Answer::new())) };
-        if self.has_format_5 && request.created_s.is_none() {
+        if self.is_outdated(&request) {
             return call.reply(encode(&vec![Err(NotStored::OutdatedFormat); request.messages.len()]));
         }
         let plan = self.plan(now, ctx, &request);
