@@ -251,8 +251,12 @@ impl Run {
         // A site in the middle of its failback may have set the whole partition aside, and not yet have copied it anew.
         let is_repeated_promotion = self.book.borrow().promotion_count > 1;
         if is_repeated_promotion {
-            // A site that has just gone down cannot tell. The last judgement then looks for the record.
-            let Ok(partitions) = self.partitions_with_orphans(site).await else { return Ok(()) };
+            let partitions = self.partitions_with_orphans(site).await;
+            // As above, a site that has gone down or has changed its role meanwhile proves nothing.
+            if self.site_status(site) != Some(site_status) {
+                return Ok(());
+            }
+            let partitions = partitions?;
             let mut set_aside = partitions.iter().filter(|(row, _)| row.kept.is_some());
             if set_aside.any(|(_, records)| records.iter().any(|seen| seen.number == number)) {
                 return Ok(());
