@@ -6,7 +6,7 @@ use super::system::{Out, System, ctx};
 use crate::Reply;
 use crate::api::command::{Command, Publish};
 use crate::api::coordinator::InlineCommand;
-use crate::api::queue::{Alter, Atomic, DeadLetter, Lifetime, Notice, QueueSettings, Route, Routed};
+use crate::api::queue::{Alter, Atomic, DeadLetter, Lifetime, Notice, Promise, QueueSettings, Route, Routed};
 use crate::ledger::queue::{Overflow, Settings};
 use crate::shard::ShardConfig;
 use crate::tables::fanouts::{FANOUTS, FanoutTable};
@@ -112,6 +112,18 @@ fn each_cause_of_a_wide_copy_yields_between_slices_and_a_start_resumes_the_copy(
         assert!(!has_pairs(&system));
         QUEUES[..5].iter().for_each(|name| assert_eq!(system.take_all(name), ["x"], "cause {number}"));
     }
+}
+
+#[test]
+fn a_best_effort_copy_yields_between_slices_and_no_start_resumes_the_copy() {
+    let mut system = bound(config());
+    let command = run_inline(&mut system, Route { promise: Promise::Nothing, ..route("r", "x") });
+    system.submit(ShardId::META, 1, 1, command);
+    (0..2).for_each(|_| tick(&mut system));
+    assert!(!has_pairs(&system));
+    while system.sync(usize::MAX) {}
+    system.crash(0);
+    assert_eq!(["a", "e"].map(|name| system.take_all(name).len()), [1, 0]);
 }
 
 #[test]
