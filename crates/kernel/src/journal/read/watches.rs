@@ -27,6 +27,8 @@ pub(in crate::journal) struct Watches {
     by_connection: BTreeSet<(ConnectionId, PartitionId, u64)>,
     /// Fired since the last flush, each (connection, number) once.
     fired: BTreeSet<(ConnectionId, u64)>,
+    /// The shard is moving to another node, and will see no further append.
+    is_closed: bool,
 }
 
 impl Watches {
@@ -44,7 +46,7 @@ impl Watches {
 impl Journal {
     /// Sets the watch of a reader that has read everything before `next`.
     pub(super) fn watch(&mut self, partition: PartitionId, next: Offset, connection: ConnectionId, watch: u64) {
-        if self.watches.by_connection.len() >= WATCHES_MAX {
+        if self.watches.is_closed || self.watches.by_connection.len() >= WATCHES_MAX {
             self.effects.push_back(Effect::Wake { connection, watch });
             return;
         }
@@ -79,7 +81,11 @@ impl Journal {
     }
 
     /// Fires every watch. The connections then set their watches again, at the shard's next owner.
-    pub(in crate::journal) fn wake_watchers(&mut self) {
+    ///
+    /// Later watches fire at once. A read of a segment may still be under way, and the next owner would never learn of
+    /// its watch: the reader would stay connected, and wait for ever.
+    pub(in crate::journal) fn close_watches(&mut self) {
+        self.watches.is_closed = true;
         let watches = std::mem::take(&mut self.watches.by_connection);
         self.watches.fired.extend(watches.into_iter().map(|(connection, _, watch)| (connection, watch)));
         self.flush_wakes();

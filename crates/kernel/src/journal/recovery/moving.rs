@@ -31,7 +31,7 @@ impl Journal {
     ///
     /// Reads and reservations are not part of the state, because a router repeats both at the next owner.
     pub(crate) fn capture(&mut self) -> MovedJournal {
-        self.wake_watchers();
+        self.close_watches();
         let mut handovers = BTreeMap::from([(OUTBOX, self.outbox().hand_over())]);
         handovers.extend(self.state.coordinators().map(|coordinator| (coordinator.which(), coordinator.hand_over())));
         let mut coordinators = Vec::new();
