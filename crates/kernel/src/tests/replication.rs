@@ -663,6 +663,30 @@ fn a_former_primary_whose_group_was_ahead_starts_again_after_the_failback() {
 }
 
 #[test]
+fn an_interrupted_first_round_leaves_no_orphans_but_a_site_with_records_of_its_own_keeps_them() {
+    for (has_own_topic, why) in [(false, logs::KeptFor::Deletion), (true, logs::KeptFor::Orphans)] {
+        let mut primary = Site::primary();
+        primary.set(SiteRole::Primary, 1, None);
+        let mut mirror = if has_own_topic { Site::primary() } else { Site::mirror() };
+        if has_own_topic {
+            mirror.succeed([topic("t", 1)]);
+            mirror.set(SiteRole::Mirror, 1, None);
+        } else {
+            primary.succeed([topic("t", 1)]);
+        }
+        connect(&mut primary, &mut mirror);
+        open_round(&mut primary, &mut mirror);
+        if !has_own_topic {
+            primary.succeed([Command::DeleteTopic { topic: TopicId([b't'; 16]) }]);
+        }
+        connect(&mut primary, &mut mirror);
+        round(&mut primary, &mut mirror);
+        let logs::Answer::Kept(kept) = mirror.logs(mirror.home_shard(), logs::Request::Kept) else { panic!() };
+        assert_eq!(kept.iter().map(|kept| kept.why).collect::<Vec<_>>(), [why]);
+    }
+}
+
+#[test]
 fn a_deleted_topic_is_set_aside_and_its_successor_takes_the_name() {
     let (mut primary, mut mirror) = linked([topic("t", 2), topic("u", 1)]);
     let Command::DeclareTopic(mut again) = topic("t", 3) else { unreachable!() };

@@ -38,6 +38,8 @@ pub(super) struct Comparison {
     unseen: Vec<Bytes>,
     /// Some deletions were left out because of `DELETED_BYTES_MAX`, so another comparison must follow.
     pub is_partial: bool,
+    /// The mirror's inventory has listed a topic or a queue.
+    has_topics_or_queues: bool,
 }
 
 impl Comparison {
@@ -51,6 +53,10 @@ impl Comparison {
         if marks.deleted_bytes <= DELETED_BYTES_MAX {
             self.unseen.extend(objects.unseen_definition(&row).map(|id| id.encode().into()));
         }
+        self.has_topics_or_queues |= match &row {
+            Change::Has { deletion, .. } => matches!(**deletion, Change::TopicGone { .. }),
+            row => matches!(row, Change::HasQueue(_)),
+        };
         let deletion = match row {
             Change::HasQueue(row) => match objects.queue_named(&row.name) {
                 Some(id) => {
@@ -98,6 +104,11 @@ impl Comparison {
             mark_deletion(objects, marks, deletion);
         }
         Ok(())
+    }
+
+    /// After the last row: false if the mirror holds no record that the rounds could turn into an orphan.
+    pub fn may_leave_orphans(&self, marks: &Marks) -> bool {
+        self.has_topics_or_queues || !marks.unseen.is_empty()
     }
 
     /// After the last row: the id of the next definition that the mirror must keep as an orphan. The deletion of a user

@@ -187,7 +187,7 @@ impl Objects<'_> {
 impl ReplicationOps<'_> {
     pub(super) fn keep_definition(&mut self, ctx: &Ctx, id: &Bytes, fork: u64, site: SiteId) -> Result<(), Error> {
         let objects = self.objects(ctx);
-        // A mirror on the primary's fork is merely behind, and so is a mirror before the end of its first round.
+        // A mirror on the primary's fork is merely behind, and so is a mirror that has no fork yet.
         if [0, fork].contains(&objects.fork()) {
             return Ok(());
         }

@@ -133,7 +133,15 @@ impl Follower {
             }
             self.is_partial = comparison.is_partial;
             if is_home_shard && !self.is_partial {
-                marks.deletions.push_back(Change::Fork(objects.fork()));
+                // A mirror on another fork keeps the records of each displaced object as orphans, so it must take
+                // this fork last. A mirror without records takes it first. Otherwise, after an interrupted first
+                // round, it would mistake the copies that it has just received for records of its own.
+                let fork = Change::Fork(objects.fork());
+                if comparison.may_leave_orphans(marks) {
+                    marks.deletions.push_back(fork);
+                } else {
+                    self.page.push(objects, &fork);
+                }
             }
             self.phase = Phase::Defining;
         }
