@@ -208,6 +208,7 @@ impl Node {
             .iter()
             .filter_map(|mailbox| mailbox.problem.lock().clone())
             .chain(self.damage.describe(&self.metrics))
+            .chain(self.damage.describe_spill_error())
             .reduce(|all, next| format!("{all}; {next}"))
     }
 

@@ -69,7 +69,7 @@ use mirror::objects::{Replication, ReplicationOps};
 use mirror::{MirrorOps, Mirrors};
 use model::layout::Layout;
 use model::planted::{Bug, planted};
-use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, WalDone, WalOpened};
+use model::storage::{BlobDone, BlobName, BlobTag, ShardImage, StorageError, WalDone, WalOpened};
 use model::{ConnectionId, Corrupt, Lsn, NamespaceId, Now, RequestId, ShardEpoch, ShardId};
 use moving::Moving;
 use partition_moves::{MoveEvent, MoveOps, PartitionMoves};
@@ -576,6 +576,12 @@ impl Shard {
     /// The first damage in each segment that still holds records.
     pub fn damage(&self) -> impl Iterator<Item = &Corrupt> {
         self.journal.segments().damage()
+    }
+
+    /// Why the shard cannot write its segment or checkpoint, until a retry succeeds. A lack of space is left out,
+    /// because [`ShardStats::storage_full`] reports it.
+    pub fn spill_error(&self) -> Option<&StorageError> {
+        self.journal.spill_error()
     }
 
     /// True if all frames are durable and no spill or reply is pending, or if the WAL has failed.

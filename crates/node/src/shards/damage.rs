@@ -3,10 +3,11 @@
 //!
 //! Owns: the words of those reports. Must not know: how damage is found or repaired.
 
+use model::storage::StorageError;
 use model::{Corrupt, ShardId};
 use ops::Metrics;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 /// The damage that this node has reported and that still exists.
@@ -14,6 +15,7 @@ use std::fmt::Display;
 pub struct Damage {
     /// The names of the damaged segments, with their shards.
     segments: Mutex<BTreeSet<(ShardId, String)>>,
+    spill_errors: Mutex<BTreeMap<ShardId, StorageError>>,
 }
 
 impl Damage {
@@ -29,6 +31,21 @@ impl Damage {
             }
             known.insert(entry);
         }
+    }
+
+    /// Takes a shard's [`kernel::Shard::spill_error`]. The code that has made the write logs the error.
+    pub fn set_spill_error(&self, shard: ShardId, error: Option<StorageError>) {
+        match error {
+            Some(error) => self.spill_errors.lock().insert(shard, error),
+            None => self.spill_errors.lock().remove(&shard),
+        };
+    }
+
+    /// One line for `/readyz`, if a shard's spills fail. The shards share their storage, so the first stands for all.
+    pub fn describe_spill_error(&self) -> Option<String> {
+        self.spill_errors.lock().first_key_value().map(|(shard, error)| {
+            format!("shard {shard} cannot write a segment or checkpoint, so its publishers will have to wait: {error}")
+        })
     }
 
     /// One line for `/readyz`, if records cannot be read.

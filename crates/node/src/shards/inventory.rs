@@ -33,8 +33,10 @@ pub fn watch_shards(node: &Arc<Node>) {
 
 /// Reports the damage that a shard knows. A shard that has left this node has none.
 pub fn collect(node: &Arc<Node>, shard: ShardId) {
-    let found = node.shards[shard.0 as usize].with(node, |open| open.damage().cloned().collect());
-    node.damage.update(shard, found.unwrap_or_default());
+    let inspect = |open: &Shard| (open.damage().cloned().collect(), open.spill_error().cloned());
+    let (found, spill_error) = node.shards[shard.0 as usize].with(node, inspect).unwrap_or_default();
+    node.damage.update(shard, found);
+    node.damage.set_spill_error(shard, spill_error);
 }
 
 /// Starts the checks of the data directory, which end with the runtime.

@@ -17,8 +17,8 @@
 //! ```
 //! The checkpoint also commits a finished merge or compaction (`merge.rs`, `compaction.rs`).
 //!
-//! A failed write is retried every `RETRY_MS`. Meanwhile reads continue, and admission rejects publishes once the tail
-//! is full.
+//! A failed write is retried every `RETRY_MS`. Meanwhile reads continue. Once the tail is full, publishes wait; if the
+//! write has failed for lack of space, admission rejects them.
 //!
 //! A full disk could deadlock, because freeing dead segments needs a checkpoint, which needs space. The shard then logs
 //! the dead segments in the preallocated WAL and deletes them once that record is durable. Recovery accepts their
@@ -87,7 +87,8 @@ pub(crate) struct Spill {
     requested: bool,
     /// The next checkpoint must be a base, even if no frame has followed the last checkpoint.
     wants_base: bool,
-    no_space: bool,
+    /// The error of the last write, until a retry succeeds.
+    error: Option<StorageError>,
     /// Unreferenced blobs found at startup. They are deleted after the next checkpoint has recorded their numbers as
     /// used, or immediately if space is short.
     leftovers: Vec<BlobName>,
@@ -162,7 +163,7 @@ impl Spill {
             done_lsn: loaded.lsn,
             requested: false,
             wants_base: false,
-            no_space: false,
+            error: None,
             leftovers,
             gone: None,
             reserve: Reserve::default(),
@@ -172,7 +173,7 @@ impl Spill {
 
     /// True if the last write failed for lack of space.
     pub(crate) fn no_space(&self) -> bool {
-        self.no_space
+        matches!(self.error, Some(StorageError::NoSpace { .. }))
     }
 
     /// Unreferenced blobs from before the restart, which the next checkpoint deletes.
@@ -472,12 +473,16 @@ impl Journal {
         self.start_blob(BlobUse::SpillPut, op);
     }
 
+    pub(crate) fn spill_error(&self) -> Option<&StorageError> {
+        self.spill.error.as_ref().filter(|_| !self.spill.no_space())
+    }
+
     pub(super) fn spill_put_done(&mut self, now: Now, outcome: Result<(), StorageError>) {
         if let Err(error) = outcome {
             self.stats.spill_failures += 1;
             self.abandon_name();
-            self.spill.no_space = matches!(error, StorageError::NoSpace { .. });
-            if self.spill.no_space {
+            self.spill.error = Some(error);
+            if self.spill.no_space() {
                 self.effects.push_back(Effect::Wal(WalOp::Shrink));
                 self.give_back_merged();
                 self.delete_leftovers();
@@ -489,7 +494,7 @@ impl Journal {
             self.timers.set(now.mono_us_after_ms(RETRY_MS), Timer::SpillRetry);
             return;
         }
-        self.spill.no_space = false;
+        self.spill.error = None;
         let Some(job) = &mut self.spill.job else { return };
         match job.stage {
             Stage::PuttingSegment => {

@@ -4,7 +4,7 @@
 use crate::admin_http::console::guests_page;
 use crate::node::cluster_members::cli;
 use crate::support::kafka_client::Client;
-use crate::support::process::{Node, TestDir, refused, serve};
+use crate::support::process::{Node, TestDir, refused, serve, until};
 use bytes::Bytes;
 use std::fs;
 use std::process::Command;
@@ -52,6 +52,32 @@ fn a_node_exits_when_its_data_directory_disappears() {
     // Unlike a recursive removal, a rename cannot race with the creation of WAL slots.
     fs::rename(dir.data(), dir.path().join("moved")).unwrap();
     assert_eq!(node.exit_code(), 70);
+}
+
+#[test]
+fn a_node_is_degraded_while_it_cannot_write_segments_or_checkpoints() {
+    for folder in ["seg", "ckpt"] {
+        let dir = TestDir::new();
+        let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_TAIL_BYTES_MAX", "4MiB")]);
+        let mut client = Client::connect(node.kafka);
+        client.make_topic("t");
+        // Unlike a missing permission, a file in the folder's place stops root too.
+        let folder = dir.data().join(folder);
+        let moved = dir.path().join("moved");
+        fs::create_dir_all(&folder).unwrap();
+        fs::rename(&folder, &moved).unwrap();
+        fs::write(&folder, "").unwrap();
+        // A spill begins when half of the tail is full.
+        let values = vec![Bytes::from(vec![7; 500_000]); 5];
+        produce_each(&mut client, "t", &values);
+        until(|| node.get("/readyz").1.starts_with("degraded: shard 0 cannot write a segment or checkpoint"));
+        assert_eq!(node.get("/readyz").0, 200, "consumers must still get here");
+
+        fs::remove_file(&folder).unwrap();
+        fs::rename(&moved, &folder).unwrap();
+        until(|| node.get("/readyz").1 == "ready\n");
+        assert_eq!(client.fetch_all("t", 0), values);
+    }
 }
 
 #[test]
