@@ -507,7 +507,7 @@ impl World {
         }
     }
 
-    /// Makes syncs fail until the next start.
+    /// Makes syncs fail, at most until the next start.
     pub fn fail_next_sync(&mut self) {
         self.failing_sync = true;
         self.disk.fail_next_sync();

@@ -30,6 +30,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use storage::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 
+/// A failed sync of the WAL ends the process, and the next start ends the fault. A shard with a full tail syncs only
+/// its segment, and retries every 2 s. That fault must end too, or no scenario could demand an answer: after 120 s.
+pub const FAILING_SYNCS_MAX: u32 = 60;
+
 /// The granularity at which a power loss tears a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tear {
@@ -148,6 +152,8 @@ struct State {
     fuse: Option<u64>,
     dead: bool,
     full_until_us: u64,
+    /// This many further syncs fail, whatever the fault settings say.
+    failing_sync_count: u32,
     /// Some process holds the directory's lock.
     locked: bool,
     /// Space freed since the disk filled up and not yet reused. Stays 0 if other programs take the space.
@@ -191,6 +197,7 @@ impl SimDisk {
             fuse: None,
             dead: false,
             full_until_us: 0,
+            failing_sync_count: 0,
             locked: false,
             full_capacity: 0,
             full_for_others: false,
@@ -239,20 +246,23 @@ impl SimDisk {
 
     /// Replaces the fault settings.
     pub fn set_knobs(&self, knobs: Knobs) {
-        self.state.borrow_mut().knobs = knobs;
+        let mut state = self.state.borrow_mut();
+        state.knobs = knobs;
+        state.failing_sync_count = 0;
     }
 
     /// Ends all faults, frees space and removes the fuse.
     pub fn heal(&self) {
         let mut state = self.state.borrow_mut();
         state.full_until_us = 0;
+        state.failing_sync_count = 0;
         state.fuse = None;
         state.knobs = Knobs { stall_one_in: 0, ..Knobs::calm() };
     }
 
-    /// Makes syncs fail until the fault settings are reset.
+    /// Makes syncs fail until the fault settings are reset, or [`FAILING_SYNCS_MAX`] have failed.
     pub fn fail_next_sync(&self) {
-        self.state.borrow_mut().knobs.sync_error_one_in = 1;
+        self.state.borrow_mut().failing_sync_count = FAILING_SYNCS_MAX;
     }
 
     /// Returns the counters.
@@ -400,6 +410,12 @@ impl State {
         (in_flight.tag, outcome)
     }
 
+    fn fails_sync(&mut self) -> bool {
+        let one_in = if self.failing_sync_count > 0 { 1 } else { self.knobs.sync_error_one_in };
+        self.failing_sync_count = self.failing_sync_count.saturating_sub(1);
+        self.rng.once_in(one_in)
+    }
+
     fn full(&self) -> bool {
         self.clock.us() < self.full_until_us
     }
@@ -457,7 +473,7 @@ impl State {
             DiskOp::Sync { file } => {
                 let index = self.file(file)?;
                 self.stats.syncs += 1;
-                if self.rng.once_in(self.knobs.sync_error_one_in) {
+                if self.fails_sync() {
                     self.stats.failed_syncs += 1;
                     let tear = self.knobs.tear;
                     let mut rng = self.rng.clone();
@@ -509,7 +525,7 @@ impl State {
                 Ok(DiskDone::Done)
             }
             DiskOp::SyncDir { dir } => {
-                if self.rng.once_in(self.knobs.sync_error_one_in) {
+                if self.fails_sync() {
                     // Unlike data, names stay dirty in the system's memory: a later sync may still succeed.
                     self.stats.failed_syncs += 1;
                     return Err(DiskError::Io("input/output error on directory sync".into()));
