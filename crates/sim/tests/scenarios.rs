@@ -44,6 +44,21 @@ fn a_compaction_downloads_damaged_bytes_again() {
 }
 
 #[test]
+fn a_copy_goes_on_after_its_source_shard_has_moved_during_a_read() {
+    clean("copies", 1_798_813_021_744..1_798_813_021_745, 1);
+}
+
+#[test]
+fn a_mirror_whose_first_round_is_interrupted_lists_no_orphans() {
+    clean("mirrors", 1_798_807_905_057..1_798_807_905_058, 1);
+}
+
+#[test]
+fn a_declaration_behind_a_failing_spill_is_answered_when_the_disk_recovers() {
+    clean("tiered", 1_798_812_536_789..1_798_812_536_790, 2);
+}
+
+#[test]
 fn a_mirror_that_is_promoted_while_it_copies_a_partition_anew_loses_no_record() {
     clean("partition-moves", 1_798_807_271_814..1_798_807_271_815, 2);
 }
