@@ -48,7 +48,10 @@ enum State {
     /// The lookup of the start offset is in flight.
     Unknown,
     Ready,
-    Reading,
+    /// A wake can overtake the reply to the read that has set the watch. No second wake follows then.
+    Reading {
+        is_woken: bool,
+    },
     /// Caught up; waiting for a watch to fire.
     AtEnd,
 }
@@ -211,7 +214,8 @@ impl Connection {
         let place = &mut reader.places[at];
         match reply {
             Reply::Read(Ok(read)) => {
-                place.state = if read.next > place.next { State::Ready } else { State::AtEnd };
+                let is_woken = place.state == State::Reading { is_woken: true };
+                place.state = if is_woken || read.next > place.next { State::Ready } else { State::AtEnd };
                 reader.waiting_bytes += take(place, read, &mut reader.waiting);
             }
             // Retention has deleted the offset, or the requested start lies beyond the end.
@@ -229,6 +233,9 @@ impl Connection {
         let readers = self.logs.readers.iter_mut();
         let woken = readers.filter_map(|(consumer, reader)| {
             let place = reader.places.iter_mut().find(|place| place.partition == partition)?;
+            if let State::Reading { is_woken } = &mut place.state {
+                *is_woken = true;
+            }
             (place.state == State::AtEnd).then(|| {
                 place.state = State::Ready;
                 *consumer
@@ -324,7 +331,7 @@ impl Connection {
             return;
         };
         let mut reads = Vec::new();
-        let in_flight = reader.places.iter().filter(|place| place.state == State::Reading).count();
+        let in_flight = reader.places.iter().filter(|place| matches!(place.state, State::Reading { .. })).count();
         let turn = reader.turn;
         let count = reader.places.len();
         for at in (turn..count).chain(0..turn) {
@@ -335,7 +342,7 @@ impl Connection {
             if place.state != State::Ready {
                 continue;
             }
-            place.state = State::Reading;
+            place.state = State::Reading { is_woken: false };
             reader.turn = at + 1;
             let read = Read {
                 partition: place.partition,

@@ -549,6 +549,23 @@ fn a_timestamp_after_the_last_record_starts_at_the_end_of_the_stream() {
 }
 
 #[test]
+fn a_stream_consumer_reads_again_if_its_wake_overtakes_an_empty_reply() {
+    let mut broker = with_two_messages("stream");
+    broker.send("a 1 basic.consume queue=q arguments={x-stream-offset=S:first}");
+    broker.unanswered = Some(Vec::new());
+    assert_eq!(bodies(&broker.send("a 1 basic.ack delivery_tag=1")), ["two"]);
+    let mut submission = broker.unanswered.take().and_then(|mut all| all.pop()).expect("the read at the end");
+    let Command::Read(read) = &mut submission.command else { panic!("no read") };
+    // A shard that cannot keep a watch fires it at once.
+    let wake = Event::Wake(read.watch.take().expect("a watch"));
+    broker.kernel.shards.events.push_back((Broker::connection("a"), wake));
+    broker.kernel.submit(submission);
+    broker.send("a 1 basic.ack delivery_tag=2");
+    broker.send("b 1 basic.publish routing_key=q");
+    assert_eq!(bodies(&broker.send("b 1 message three")), ["three"]);
+}
+
+#[test]
 fn a_committed_ack_frees_a_stream_consumers_prefetch() {
     let mut broker = with_two_messages("stream");
     broker.send("a 1 tx.select");

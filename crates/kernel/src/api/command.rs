@@ -440,6 +440,8 @@ pub struct Read {
     /// Sets a one-shot watch if this read reaches the end of the partition. The connection gets [`crate::Effect::Wake`]
     /// with this number when more records are readable, the start moves, or the partition is deleted. A pending watch
     /// is free, so a head asks about a caught-up partition once, not once per poll.
+    ///
+    /// The wake can arrive before the reply, and without any news. The reader must then read again.
     pub watch: Option<u64>,
 }
 
