@@ -594,6 +594,17 @@ fn a_namespace_that_becomes_a_mirror_keeps_its_own_messages_as_orphans() {
     assert!(matches!(&mirror.orphans()[..], [(name, routes)] if name == "q" && routes.len() == 1));
 }
 
+#[test]
+fn a_former_primary_without_topics_or_queues_keeps_the_messages_of_its_pairs() {
+    let (mut old, mut new) = linked([exchange("x")]);
+    old.counter("", "!lost");
+    new.set(SiteRole::Primary, 2, Some(2_000));
+    old.set(SiteRole::Mirror, 2, None);
+    connect(&mut new, &mut old);
+    round(&mut new, &mut old);
+    assert!(matches!(&old.orphans()[..], [(_, routes)] if routes.len() == 1));
+}
+
 fn at(site: &Site, index: usize) -> Placement {
     site.system.catalog.by_name(&site.ctx(1), "t").expect("a topic").partitions[index]
 }
