@@ -109,3 +109,26 @@ fn a_volatile_queue_is_declared_bound_filled_and_consumed_without_any_capacity()
         assert_eq!(delivered(&system).len(), 1, "{fullness:?}");
     }
 }
+
+#[test]
+fn a_full_disk_regains_the_space_of_a_run_that_is_only_partly_consumed() {
+    const MESSAGE_BYTES: usize = 100_000;
+    let mut system = System::new(1, 4 << 20);
+    system.call(queue("q", QueueSettings::default()));
+    let message = || send(Route { batch: batch(&"x".repeat(MESSAGE_BYTES / 2)), ..route("", "q") });
+    // The disk lacks only the space of three messages, at the moment when the reserve falls due.
+    let stats = |system: &System| system.members[0].shard.stats();
+    let mut count = 0;
+    while !stats(&system).reserve_in_use {
+        assert!(count < 1_000, "the disk never fills");
+        system.members[0].blobs.capacity = Some((6 << 20) + 12 * MESSAGE_BYTES as u64);
+        system.call_all((0..15).map(|_| message()));
+        super::client::spill(&mut system);
+        count += 15;
+    }
+    assert_eq!(system.call(message()), Reply::Routed(Err(QueueError::StorageFull)));
+    (0..10).for_each(|_| assert!(system.take_from("q", true).is_some()));
+    (0..10).for_each(|_| system.advance(1_000));
+    system.call_all([message()]);
+    assert_eq!(system.take_all("q").len(), count - 10 + 1);
+}

@@ -27,7 +27,7 @@ use crate::journal::spill::{RETRY_MS, Stage};
 use crate::segments::table::Usage;
 use model::Now;
 use model::storage::{BlobOp, StorageError, WalOp};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The copy limit starts at the tail size. It halves after a merge runs out of space and doubles after a success.
 /// The limit stays between `tail >> HALVED_MAX` and `tail << DOUBLED_MAX`.
@@ -174,12 +174,35 @@ impl Journal {
         dead.map(|(_, run)| run.bytes).sum()
     }
 
+    /// The usage of each segment, without the blocks that lie before the start of their partition.
+    ///
+    /// A run usually counts as live until its last record is gone, because a consumer or retention soon frees the rest
+    /// without a copy. On a full disk, publishers wait for that space, and one run can fill a whole segment. A run that
+    /// several queues share still counts whole.
+    fn usages_after_trims(&self) -> impl Iterator<Item = (u64, Usage)> {
+        let mut trimmed_bytes = BTreeMap::<u64, u64>::new();
+        for partition in self.state.partitions.iter() {
+            if let Some(first) = partition.runs.first().filter(|first| first.first < partition.stored_start)
+                && let Some((index, run)) = self.segments.run(first)
+                && run.repeats().is_none()
+            {
+                let needed = index.blocks_from(run, partition.stored_start);
+                let needed_bytes: u64 = needed.iter().map(|block| u64::from(block.bytes)).sum();
+                *trimmed_bytes.entry(first.segment).or_default() += run.bytes.saturating_sub(needed_bytes);
+            }
+        }
+        self.segments.usages().map(move |(number, usage)| {
+            let live_bytes = usage.live_bytes.saturating_sub(trimmed_bytes.get(&number).copied().unwrap_or(0));
+            (number, Usage { live_bytes, ..usage })
+        })
+    }
+
     /// Segments that are worth copying, and small enough.
     fn copies(&self) -> impl Iterator<Item = (u64, Usage)> {
         let copy_bytes_max = self.copy_bytes_max();
         let gain_bytes_min = self.gain_bytes_min();
         let committing_merge = self.spill.committing_merge();
-        self.segments.usages().filter(move |(number, usage)| {
+        self.usages_after_trims().filter(move |(number, usage)| {
             let dead = dead_bytes(usage);
             usage.live_runs > 0
                 && usage.live_bytes <= copy_bytes_max
