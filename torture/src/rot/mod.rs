@@ -100,6 +100,9 @@ pub fn run(plan: &RotPlan) -> Result<bool, String> {
                 wrong.push(format!("piece {number}, {damage}: {sentence}"));
             }
         }
+        if (number + 1) % 100 == 0 {
+            println!("{} of {} corruptions, {} findings", number + 1, plan.count, wrong.len());
+        }
     }
     print_table(&rows);
     println!("salvage was tried on {salvaged} of them");
