@@ -7,8 +7,8 @@
 //! A step that exceeds its time limit is interrupted and fails. A step that has passed on the same code does not run
 //! again unless `--fresh` is given, so the run can be made in parts.
 //!
-//! `--only TEXT` runs the steps whose commands contain that text. `--part N` runs one Nth of the seeds, minutes and
-//! mutants. `--list` runs nothing, and brings the table in the documents up to date.
+//! `--only TEXT` runs the step with that command, or else all steps whose commands contain that text. `--part N` runs
+//! one Nth of the seeds, minutes and mutants. `--list` runs nothing, and updates the table in the documents.
 
 mod record;
 
@@ -126,7 +126,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         }
     }
     let mut selected = steps();
-    selected.retain(|step| texts.is_empty() || texts.iter().any(|text| step.words.contains(*text)));
+    selected.retain(|step| texts.is_empty() || texts.iter().any(|text| selects(text, step)));
     let mut record = Record::parse(&workspace.read(record::FILE)?)?;
     if is_listed {
         selected.iter().for_each(|step| println!("{:>3} min  cargo xtask {}", step.minutes_max, step.command(part)));
@@ -150,6 +150,11 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     }
     println!("{failed_count} of {} steps failed; commit {} and {}", selected.len(), record::FILE, record::PAGE);
     Ok(failed_count == 0)
+}
+
+/// A text that is the whole command of a step selects only that step, which could otherwise never run alone.
+fn selects(text: &str, step: &Step) -> bool {
+    if steps().iter().any(|step| step.words == text) { step.words == text } else { step.words.contains(text) }
 }
 
 /// The option that gives a command a new seed. The torture rigs and the fuzzer pick their own seeds.
@@ -218,6 +223,13 @@ mod tests {
 
     /// The workflow ends its job some hours after this time.
     const MINUTES_MAX: u64 = 1037;
+
+    #[test]
+    fn each_step_can_run_alone_and_a_shared_text_selects_several() {
+        let count = |text: &str| steps().iter().filter(|step| selects(text, step)).count();
+        assert!(steps().iter().all(|step| count(&step.words) == 1));
+        assert_eq!(count("flood"), 2);
+    }
 
     #[test]
     fn a_night_uses_new_seeds() {
