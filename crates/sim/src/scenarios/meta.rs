@@ -4,9 +4,13 @@
 
 use super::run::{Failure, Outcome, Run, Setup};
 
-/// Runs a seed of every scenario twice. Returns the first mismatch, or else the last outcome.
+/// Runs a seed twice in the main scenarios, and in one further scenario. Returns the first mismatch, or else the last
+/// outcome. The further scenario takes turns, so consecutive seeds cover all of [`super::ALL`].
 pub fn run(setup: &Setup) -> Outcome {
+    let all = Vec::from_iter(super::ALL.iter().filter(|(name, _)| *name != "meta"));
+    let (_, further) = all[(setup.seed % all.len() as u64) as usize];
     let others: [Run; _] = [
+        *further,
         super::leases::run,
         super::rocketmq::run,
         super::mqtt::run,
