@@ -54,6 +54,13 @@ impl Client {
         Client { stream, correlation_id: 0 }
     }
 
+    /// Connects to the address that the metadata advertises for a broker.
+    pub fn connect_to_broker(&mut self, id: i32) -> Client {
+        let metadata = self.call(METADATA_VERSION, &MetadataRequest::default().with_topics(Some(Vec::new())));
+        let broker = metadata.brokers.iter().find(|broker| broker.node_id == id).expect("the broker is listed");
+        Client::connect(SocketAddr::new(broker.host.parse().unwrap(), broker.port.try_into().unwrap()))
+    }
+
     pub fn send<R: Request>(&mut self, version: i16, request: &R) {
         self.correlation_id += 1;
         let frame = frame(version, self.correlation_id, request);

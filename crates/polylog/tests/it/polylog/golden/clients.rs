@@ -47,6 +47,9 @@ use model::{ProducerEpoch, ProducerId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// Kafka's resource type for the settings of a broker.
+const BROKER_RESOURCE: &str = "4";
+
 pub struct Clients<'a> {
     pub node: &'a Node,
     pub now_ms: i64,
@@ -168,6 +171,10 @@ impl Clients<'_> {
                 (client.call(0, &request).responses[0].error_code, Value::Null)
             }
             ["setting", kind, name, key] => {
+                // As in Kafka, only the named broker describes its own settings.
+                if kind == BROKER_RESOURCE {
+                    *client = client.connect_to_broker(name.parse().unwrap());
+                }
                 let resource = DescribeConfigsResource::default().with_resource_type(kind.parse().unwrap());
                 let resource = resource.with_resource_name(text(name)).with_configuration_keys(Some(vec![text(key)]));
                 let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
