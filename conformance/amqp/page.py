@@ -120,7 +120,7 @@ class Page:
 
     def print_own_tests(self):
         """Prints each client suite's pass counts on both brokers, and every failure with its reason."""
-        suites = [result for result in self.results if result["note"] and not result["client"]]
+        suites = [result for result in self.results if result["note"] and result["case"].endswith("own tests")]
         if not suites:
             return
         print("The clients' own test suites follow. pika does not package its acceptance tests, so they ran manually from its")

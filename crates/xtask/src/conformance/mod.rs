@@ -290,7 +290,7 @@ fn run_cases(workspace: &Workspace, suite: &Suite, options: &Options, report: &m
         if let Some(peer) = peer.filter(|_| options.write_page) {
             report.check(peer, keep_peer(&place, peer, options, &results));
         }
-    } else if options.only.is_none() && !options.quick && !options.cluster && place.source.join("page.py").exists() {
+    } else if options.only.is_none() && !options.cluster && place.source.join("page.py").exists() {
         page(&place, &python, peer, options, &results, report);
     }
 }
@@ -335,6 +335,8 @@ fn count(results: &str, report: &mut Report) {
 }
 
 /// Checks that the page matches the results. Skipped if a client is missing or a case failed.
+///
+/// A quick run lacks the results for that comparison, and only checks that the page can be generated.
 fn page(place: &SuiteDirs, python: &Path, peer: Option<&str>, options: &Options, results: &Path, report: &mut Report) {
     let page = compat(place.workspace, &format!("{}.md", place.name));
     let name = format!("docs/compat/{}.md matches the results", place.name);
@@ -344,6 +346,9 @@ fn page(place: &SuiteDirs, python: &Path, peer: Option<&str>, options: &Options,
         Ok(made) => made,
         Err(why) => return report.fail(&name, &why),
     };
+    if options.quick {
+        return report.pass(1);
+    }
     if options.write_page {
         let outcome = std::fs::write(&page, &made).map_err(|why| format!("{}: {why}", page.display()));
         return report.check(&name, outcome);
