@@ -471,7 +471,7 @@ fn inside(workspace: &Workspace, profile: Profile, page: &str, block_count: usiz
     for (at, block) in blocks.iter().enumerate().take(block_count) {
         let first = block.text.lines().next().unwrap_or_default();
         let name = format!("{page}:{} {first}", block.line);
-        let mut shell = Command::new("bash");
+        let mut shell = workspace.command("bash");
         shell.args(["-euo", "pipefail", "-c", &script(block, profile)]);
         shell.env("POLYLOG_DATA_DIR", &data);
         shell.current_dir(&folder).stdin(Stdio::null());

@@ -37,8 +37,15 @@ impl Workspace {
 
     /// A `cargo` command that runs in the workspace root.
     pub fn cargo(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(cargo());
-        command.args(arguments).current_dir(&self.root);
+        let mut command = self.command(cargo());
+        command.args(arguments);
+        command
+    }
+
+    /// A command for a program that may build with cargo. It runs in the workspace root.
+    pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(&self.root);
         // `cargo run` describes xtask in these variables. Ring's build script would see a change, and build again.
         let is_about_xtask = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_about_xtask)) {
