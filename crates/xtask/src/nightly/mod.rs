@@ -138,12 +138,13 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     for step in &selected {
         let command = step.command(part);
         let is_covered = |earlier: &StepResult| earlier.command == command || earlier.command == step.command(1);
-        let earlier = record.0.get(&step.words).filter(|earlier| earlier.passed && earlier.commit == commit);
-        if !is_fresh && earlier.is_some_and(is_covered) {
+        let earlier = record.0.get(&step.words).filter(|earlier| earlier.passed && earlier.skips.is_empty());
+        if !is_fresh && earlier.is_some_and(|earlier| earlier.commit == commit && is_covered(earlier)) {
             continue;
         }
         let result = run(workspace, &itself, command, step.minutes_max, &commit)?;
         println!("    {}, {} s: {}", if result.passed { "passed" } else { "FAILED" }, result.seconds, result.last_line);
+        result.skips.iter().for_each(|skip| println!("    {skip}"));
         failed_count += usize::from(!result.passed);
         record.0.insert(step.words.clone(), result);
         record.save(workspace, &listed_steps())?;
@@ -196,7 +197,11 @@ fn run(
         .current_dir(&workspace.root);
     let kept = process::keep(&mut limited, &workspace.log(&format!("nightly {words}")));
     let took = begun.elapsed();
-    let line = last_line(&kept).replace(&format!("{}/", workspace.root.display()), "");
+    let portable = |line: &str| {
+        let line = line.replace(&*workspace.target.to_string_lossy(), "target");
+        line.replace(&format!("{}/", workspace.root.display()), "")
+    };
+    let line = portable(last_line(&kept));
     let is_over = took >= Duration::from_secs(minutes_max * 60);
     Ok(StepResult {
         command,
@@ -204,6 +209,7 @@ fn run(
         commit: commit.to_owned(),
         date: process::answer(Command::new("date").args(["--utc", "+%F"]))?.trim().to_owned(),
         passed: kept.ok,
+        skips: kept.output.lines().filter(|line| line.starts_with("skipped: ")).map(portable).collect(),
         seconds: took.as_secs(),
         last_line: if is_over { format!("timed out after {minutes_max} min; {line}") } else { line },
     })

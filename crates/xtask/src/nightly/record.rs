@@ -26,6 +26,8 @@ pub struct StepResult {
     /// The day of the end, as `YYYY-MM-DD` in UTC.
     pub date: String,
     pub passed: bool,
+    /// The step's lines about the checks that this machine could not run. A rig that skips still exits with success.
+    pub skips: Vec<String>,
     pub seconds: u64,
     pub last_line: String,
 }
@@ -47,6 +49,7 @@ impl Record {
                 commit: text("commit")?,
                 date: text("date")?,
                 passed: row["passed"].as_bool()?,
+                skips: serde_json::from_value::<Option<_>>(row["skips"].clone()).ok()?.unwrap_or_default(),
                 seconds: row["seconds"].as_u64()?,
                 last_line: text("last_line")?,
             };
@@ -60,10 +63,10 @@ impl Record {
 
     fn to_text(&self) -> String {
         let line = |(step, result): (&String, &StepResult)| {
-            let StepResult { command, seed, commit, date, passed, seconds, last_line } = result;
+            let StepResult { command, seed, commit, date, passed, skips, seconds, last_line } = result;
             let row = json!({
                 "step": step, "command": command, "seed": seed, "commit": commit, "date": date,
-                "passed": passed, "seconds": seconds, "last_line": last_line,
+                "passed": passed, "skips": skips, "seconds": seconds, "last_line": last_line,
             });
             format!("{row}\n")
         };
@@ -94,16 +97,17 @@ impl Record {
         let mut rows = String::new();
         let mut passed_count = 0;
         for (step, whole) in steps {
-            let Some(StepResult { command, commit, date, passed, seconds, .. }) = self.0.get(step) else {
+            let Some(StepResult { command, commit, date, passed, skips, seconds, .. }) = self.0.get(step) else {
                 rows += &format!("| `{whole}` | **no record** | | | |\n");
                 continue;
             };
             let outcome = match (passed, command == whole) {
                 (false, _) => "**failed**".to_owned(),
+                _ if !skips.is_empty() => "**skipped checks**".to_owned(),
                 (true, false) => format!("**only in part**, with `{}`", command.trim_start_matches(step).trim_start()),
                 (true, true) => "passed".to_owned(),
             };
-            passed_count += usize::from(*passed && command == whole);
+            passed_count += usize::from(*passed && skips.is_empty() && command == whole);
             rows += &format!("| `{whole}` | {outcome} | `{commit}` | {date} | {} |\n", seconds.div_ceil(60));
         }
         let heading = "| `cargo xtask` | latest result | commit | date | minutes |\n|---|---|---|---|---|";
@@ -122,6 +126,7 @@ mod tests {
             commit: "abc".to_owned(),
             date: "2026-01-02".to_owned(),
             passed,
+            skips: Vec::new(),
             seconds: 61,
             last_line: "0 lost | \"0\" moved".to_owned(),
         };
@@ -134,6 +139,14 @@ mod tests {
         let text = record().to_text();
         assert_eq!(Record::parse(&text), Ok(record()));
         assert_eq!(Record::parse(&text[..text.len() - 9]), Err(format!("{FILE}:3: not a step's result")));
+    }
+
+    #[test]
+    fn a_step_that_has_skipped_a_check_does_not_count() {
+        let mut record = record();
+        record.0.get_mut("a").unwrap().skips.push("skipped: a, because QEMU is not installed".to_owned());
+        let table = Record::parse(&record.to_text()).unwrap().table(&[("a".to_owned(), "a".to_owned())]);
+        assert!(table.contains("in full: 0 of 1.") && table.contains("| `a` | **skipped checks** |"), "{table}");
     }
 
     #[test]
