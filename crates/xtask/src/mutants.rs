@@ -19,22 +19,22 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The code in which a bug would lose records.
-const CODE: &[&str] = &["crates/kernel/src/log/**", "crates/kernel/src/segments/**"];
-/// These take half of the test time: exhaustive format tests, which cover other code, and one that waits for a steady
-/// state.
+const CODE: &[&str] = &["crates/kernel/src/log", "crates/kernel/src/segments", "crates/kernel/src/journal/spill"];
+/// These are slow: exhaustive format tests, which cover other code, and one that waits for a steady state.
 const SKIPPED: &[&str] = &[
     "under_load_without_a_pause_small_segments_do_not_pile_up",
     "every_flipped_bit",
     "a_segment_is_read_back_as_it_was_written",
-    "a_placed_segment_is_read_back_wherever_its_batches_stand",
+    "a_segment_with_lent_slots_round_trips",
     "a_checkpoint_is_read_back_as_it_was_written",
-    "a_checkpoint_of_many_pieces_is_read_whole",
+    "a_checkpoint_of_many_chunks_is_read_whole",
 ];
 const COUNT_DEFAULT: usize = 100;
 /// Mutants per hand. Progress is saved after each hand.
 const HAND: usize = 4;
-/// A timeout counts as a caught mutant. The tests normally take 15 s on two cores.
-const TEST_S_MAX: &str = "90";
+/// A timeout counts as a caught mutant, so a limit below the tests' own time would hide every survivor. Each run
+/// therefore starts with the unchanged code, which must pass within this limit.
+const TEST_S_MAX: &str = "600";
 const BUILD_S_MAX: &str = "900";
 /// The outcomes of cargo-mutants, which are also the names of its result files.
 const OUTCOMES: [&str; 4] = ["caught", "missed", "timeout", "unviable"];
@@ -77,7 +77,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         if time_is_up || known.iter().any(|ended| ended.hand == *hand) {
             continue;
         }
-        let ended = run_hand(workspace, &folder, *hand, hands)?;
+        let ended = run_hand(workspace, &folder, *hand, hands, run == 0)?;
         run += ended.mutants.len();
         known.push(ended);
         fs::write(&results, text(&known, hands)).map_err(|why| format!("{}: {why}", results.display()))?;
@@ -102,10 +102,17 @@ struct HandResult {
     mutants: Vec<(String, String)>,
 }
 
-fn run_hand(workspace: &Workspace, folder: &Path, hand: usize, hands: usize) -> Result<HandResult, String> {
+fn run_hand(
+    workspace: &Workspace,
+    folder: &Path,
+    hand: usize,
+    hands: usize,
+    needs_baseline: bool,
+) -> Result<HandResult, String> {
     let mut run = mutants(workspace);
     run.args(["--shard", &format!("{hand}/{hands}"), "--sharding", "round-robin"]);
-    run.args(["--baseline", "skip", "--timeout", TEST_S_MAX, "--build-timeout", BUILD_S_MAX, "--jobs", "1"]);
+    run.args(["--baseline", if needs_baseline { "run" } else { "skip" }]);
+    run.args(["--timeout", TEST_S_MAX, "--build-timeout", BUILD_S_MAX, "--jobs", "1"]);
     run.arg("--output").arg(folder).args(["--", "--lib", "--"]);
     SKIPPED.iter().for_each(|test| {
         run.args(["--skip", test]);
@@ -129,7 +136,7 @@ fn mutants(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo(&["mutants", "--package", "kernel"]);
     programs::with_installed(workspace, &mut command);
     CODE.iter().for_each(|code| {
-        command.args(["--file", code]);
+        command.args(["--file", &format!("{code}/**")]);
     });
     command
 }
@@ -181,6 +188,19 @@ fn read(text: &str, hands: usize) -> Vec<HandResult> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_mutated_folders_and_the_skipped_tests_exist() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        for folder in CODE {
+            assert!(root.join(folder).is_dir(), "{folder}");
+        }
+        for test in SKIPPED {
+            let mut search = Command::new("grep");
+            search.args(["-rq", &format!("fn {test}"), "crates/kernel/src"]).current_dir(&root);
+            assert!(search.status().unwrap().success(), "{test}");
+        }
+    }
 
     #[test]
     fn a_seed_takes_one_of_the_samples() {

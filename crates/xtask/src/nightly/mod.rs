@@ -93,7 +93,8 @@ fn steps() -> Vec<Step> {
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),
         more(25, "fuzz", "--seconds", 120),
-        more(17, "mutants --minutes 10", "--count", 100),
+        // A mutant takes up to ten minutes, so each night tries a small new sample.
+        more(100, "mutants --fresh", "--count", 8),
     ];
     first.into_iter().chain(simulations).chain(last).collect()
 }
@@ -162,6 +163,7 @@ fn selects(text: &str, step: &Step) -> bool {
 fn seed_option(command: &str) -> Option<&'static str> {
     match command {
         "test --full" => Some("--seed"),
+        _ if command.starts_with("mutants") => Some("--seed"),
         _ if command.contains("--seeds") => Some("--from"),
         _ => None,
     }
@@ -228,7 +230,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1037;
+    const MINUTES_MAX: u64 = 1120;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
