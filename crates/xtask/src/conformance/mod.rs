@@ -8,7 +8,7 @@
 //! ours. `--cluster` runs the cases against three nodes (`conformance/cluster.py`).
 
 mod install;
-mod suite;
+pub mod suite;
 
 use crate::missing::{Missing, PYTHON};
 use crate::process;

@@ -81,14 +81,15 @@ fn steps() -> Vec<Step> {
         step(15, "torture flood"),
         step(75, "torture flood-table"),
         step(33, "conformance kafka amqp --release"),
-        // Most of this time installs the clients of both suites.
-        step(20, "conformance rocketmq mqtt --release --only rocketmq/import,mqtt/moving,mqtt/bridge"),
+        step(45, "conformance rocketmq --release"),
+        step(30, "conformance mqtt --release"),
+        step(20, "conformance http --release"),
         more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
         more(25, "conformance sql --release", "--rounds", 50),
         step(5, "conformance schemas --release"),
         // Most of this time installs and starts Keycloak.
         step(15, "conformance identity --release"),
-        step(8, "conformance console --only size"),
+        step(25, "conformance console"),
         step(10, "conformance dapr --release"),
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),
@@ -230,13 +231,26 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1120;
+    const MINUTES_MAX: u64 = 1212;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
         let count = |text: &str| steps().iter().filter(|step| selects(text, step)).count();
         assert!(steps().iter().all(|step| count(&step.words) == 1));
         assert_eq!(count("flood"), 2);
+    }
+
+    /// Only a whole run against one node has all clients and compares the suite's page in `docs/compat/`.
+    #[test]
+    fn each_suite_that_the_full_run_shortens_runs_whole_at_night() {
+        let suites = crate::conformance::suite::all(&Workspace::find(Default::default()).unwrap()).unwrap();
+        let mut whole = steps();
+        whole.retain(|step| step.words.starts_with("conformance "));
+        whole.retain(|step| ["--only", "--quick", "--cluster"].iter().all(|option| !step.words.contains(option)));
+        assert!(!suites.is_empty());
+        for suite in suites.iter().filter(|suite| suite.long || suite.nightly) {
+            assert!(whole.iter().any(|step| step.words.split(' ').any(|word| word == suite.name)), "{}", suite.name);
+        }
     }
 
     #[test]
