@@ -50,14 +50,15 @@ impl Step {
 
 fn steps() -> Vec<Step> {
     let first = [
-        step(44, "test --full"),
+        step(120, "test --full"),
         // The later steps reuse this build, which takes 20 minutes on two idle cores.
         step(35, "sql"),
         // More than half of this time builds the release, whose image the pages need too.
         step(170, "deployments"),
-        // Half of this time builds Dapr's sidecar and installs the clients of the pages.
-        step(32, "readme --release"),
-        step(10, "sim --release --planted"),
+        // Most of this time builds the release broker and Dapr's sidecar, and installs the clients of the pages.
+        step(60, "readme --release"),
+        // Most of this time builds the simulator.
+        step(45, "sim --release --planted"),
     ];
     let simulations = seeds::NIGHTLY.iter().map(|&(arguments, count, minutes_max)| {
         more(minutes_max, &format!("sim --release {arguments}"), "--seeds", count)
@@ -69,14 +70,14 @@ fn steps() -> Vec<Step> {
         step(1, "torture kill-mqtt --rounds 50"),
         step(5, "torture rot --count 1000"),
         step(4, "torture disk --rounds 14"),
-        step(30, "dist --target aarch64-unknown-linux-gnu"),
+        step(90, "dist --target aarch64-unknown-linux-gnu"),
         // SeaweedFS takes ten minutes of processor time to compile.
         step(28, "stores"),
         more(16, "torture bucket --unrecorded", "--percent", 40),
         step(50, "torture replicated"),
         step(10, "torture replicated --moves --only restart,kill,pause,cut,power-cut --variant leader"),
         // Most of this time builds the broker with planted bugs.
-        step(20, "torture replicated --only cut --variant leader --planted ack-before-durable"),
+        step(40, "torture replicated --only cut --variant leader --planted ack-before-durable"),
         step(5, "torture replicated --only power-cut --variant leader --planted sync-left-out"),
         step(15, "torture flood"),
         step(75, "torture flood-table"),
@@ -93,7 +94,8 @@ fn steps() -> Vec<Step> {
         step(10, "conformance dapr --release"),
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),
-        more(25, "fuzz", "--seconds", 120),
+        // These seconds are for each target, and follow a build with a sanitizer.
+        more(90, "fuzz", "--seconds", 120),
         // A mutant takes up to ten minutes, so each night tries a small new sample.
         more(100, "mutants --fresh", "--count", 8),
     ];
@@ -231,7 +233,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1212;
+    const MINUTES_MAX: u64 = 1496;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
