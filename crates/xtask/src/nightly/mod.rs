@@ -68,12 +68,12 @@ fn steps() -> Vec<Step> {
         more(12, "torture kill", "--rounds", 200),
         more(8, "torture power", "--cuts", 10),
         step(1, "torture kill-mqtt --rounds 50"),
-        step(5, "torture rot --count 1000"),
+        step(15, "torture rot --count 1000"),
         step(4, "torture disk --rounds 14"),
         step(90, "dist --target aarch64-unknown-linux-gnu"),
         // SeaweedFS takes ten minutes of processor time to compile.
         step(28, "stores"),
-        more(16, "torture bucket --unrecorded", "--percent", 40),
+        more(25, "torture bucket --unrecorded", "--percent", 40),
         step(50, "torture replicated"),
         step(10, "torture replicated --moves --only restart,kill,pause,cut,power-cut --variant leader"),
         // Most of this time builds the broker with planted bugs.
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1496;
+    const MINUTES_MAX: u64 = 1515;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
