@@ -7,7 +7,7 @@
 //! routing key        key; a different `x-key` header becomes the key, and the routing key moves to header `subject`
 //! body               value
 //! most properties    headers with the specification's names: `content-type`, `correlation-id` ...
-//! timestamp          header `timestamp`, and the record's time (default: the arrival time)
+//! timestamp          header `timestamp`, and the record's time if it is plausible (otherwise the arrival time)
 //! headers            headers of the same names, in order, between `content-encoding` and `correlation-id`
 //! the rest           header `amqp`, always first
 //! ```
@@ -308,12 +308,25 @@ impl Writer {
                 put(out, name(flag), Some(value.as_bytes()));
             }
         }
-        let stamped_ms = properties.timestamp.and_then(|s| i64::try_from(s).ok()?.checked_mul(1000));
         if let Some(open) = &mut self.open {
-            let timestamp_ms = stamped_ms.unwrap_or(now.wall_ms as i64);
+            let timestamp_ms = record_time_ms(now, properties.timestamp);
             open.records.push(timestamp_ms, key, Some(&content.body), (header_count, &self.headers));
         }
     }
+}
+
+/// A record's time: the property `timestamp` if it is plausible, and otherwise the arrival time.
+///
+/// RabbitMQ never interprets the property, so applications also send milliseconds, a zero or an uptime there, and the
+/// head must not refuse them. But a topic's retention acts on the record's time. It would delete a confirmed message of
+/// 1970 at once, and one message of the far future would keep all later records for ever.
+fn record_time_ms(now: Now, timestamp_s: Option<u64>) -> i64 {
+    const YEAR_2001_MS: u64 = 978_307_200_000;
+    /// The default of Kafka's `message.timestamp.after.max.ms`.
+    const AHEAD_MS_MAX: u64 = 3_600_000;
+    let plausible = YEAR_2001_MS..=now.wall_ms.saturating_add(AHEAD_MS_MAX);
+    let stated_ms = timestamp_s.map(|seconds| seconds.saturating_mul(1000));
+    stated_ms.filter(|ms| plausible.contains(ms)).unwrap_or(now.wall_ms) as i64
 }
 
 /// The headers that consumers see.

@@ -60,6 +60,22 @@ fn an_integer_of_any_width_is_the_same_key_as_its_digits() {
     }
 }
 
+#[test]
+fn only_a_plausible_timestamp_becomes_the_records_time() {
+    const NOW_S: u64 = 1_700_000_000;
+    let stored_s = |timestamp| {
+        let mut publish = publish(Vec::new(), b"");
+        publish.properties = Properties { timestamp: Some(timestamp), ..Properties::default() };
+        publish.content.properties = frame::properties_bytes(&publish.properties);
+        let mut writer = Writer::default();
+        assert_eq!(writer.put(Now { wall_ms: NOW_S * 1000, ..Now::default() }, &publish, None), Ok(true));
+        writer.finish().unwrap().batch.header().max_timestamp_ms as u64 / 1000
+    };
+    let plausible = [1_000_000_000, NOW_S - 1, NOW_S + 3_600];
+    assert_eq!(plausible.map(stored_s), plausible);
+    assert_eq!([0, 86_400, NOW_S + 3_601, NOW_S * 1000, u64::MAX].map(stored_s), [NOW_S; 5]);
+}
+
 proptest! {
     #[test]
     fn a_message_comes_back_byte_for_byte(seed in any::<Vec<u8>>(), body in any::<Vec<u8>>(), is_old: bool) {
