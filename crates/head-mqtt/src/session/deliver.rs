@@ -205,7 +205,7 @@ impl Connection {
                 return Outcome::Taken;
             }
             _ if is_shared => self.flights.shared_id(),
-            _ => self.flights.own_id(delivery.lease.handle.key),
+            _ => self.flights.own_id(now, delivery.lease.handle.key, self.is_durable),
         };
         let Some(packet_id) = packet_id else { return Outcome::Blocked };
         let structured = if self.encoder.is_v5() { None } else { events::structured_payload(&message.record) };

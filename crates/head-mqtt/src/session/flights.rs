@@ -11,22 +11,28 @@
 //!
 //! Source: MQTT 5.0, sections 2.2.1, 4.3, 4.4 and 4.9.
 
-use super::{Connection, Pending};
+use super::{Connection, NO_DEADLINE, Pending};
 use crate::topic;
 use crate::wire::{AckKind, Fault, Qos, Reason};
 use kernel::api::queue::{Handshake, Lease, Settle, SettleAction};
 use kernel::{Command, Reply};
+use model::Now;
 use model::planted::{Bug, planted};
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 /// The session's queue uses the ids up to this one. Shared subscriptions use the other 16,384, a whole window.
 const OWN_IDS: u16 = 49_151;
+/// How long a message of a durable session waits for its packet id while the client acknowledges nothing.
+const ID_TIMEOUT_S: u32 = 60;
 
 #[derive(Debug, Default)]
 pub struct Flights {
     /// The most messages in flight.
     pub window: u16,
     last_shared_id: u16,
+    /// The end of a wait for a packet id. Whole seconds of the monotonic clock keep an idle connection small.
+    id_deadline_s: Option<NonZeroU32>,
     by_id: BTreeMap<u16, Flight>,
     /// The leases to settle at the end of the current call.
     pub settled: Vec<Lease>,
@@ -53,9 +59,31 @@ impl Flights {
         self.by_id.len() / 64 * 64 * 2 * size_of::<Flight>()
     }
 
-    /// The id for a message of the session's queue. `None` while an older message has the id.
-    pub fn own_id(&self, key: u64) -> Option<u16> {
-        Some(id_of(key)).filter(|id| !self.by_id.contains_key(id))
+    /// The id for a message of the session's queue.
+    ///
+    /// If the client has left out one acknowledgement, the ids come round to that message. A clean session then takes
+    /// any free id. A durable session needs the id that follows from the key, and gets `None`. All its deliveries wait
+    /// until [`Flights::id_deadline_us`], when the connection closes, so that the next one repeats the old message.
+    pub fn own_id(&mut self, now: Now, key: u64, is_durable: bool) -> Option<u16> {
+        if !self.by_id.contains_key(&id_of(key)) {
+            self.clear_id_deadline();
+            return Some(id_of(key));
+        }
+        if !is_durable {
+            return self.shared_id();
+        }
+        let now_s = now.mono_us.div_ceil(1_000_000) as u32;
+        self.id_deadline_s = self.id_deadline_s.or(NonZeroU32::new(now_s.saturating_add(ID_TIMEOUT_S)));
+        None
+    }
+
+    pub fn id_deadline_us(&self) -> u64 {
+        self.id_deadline_s.map_or(NO_DEADLINE, |seconds| u64::from(seconds.get()) * 1_000_000)
+    }
+
+    /// The next attempt to deliver sets a new deadline if the id is still in use.
+    pub fn clear_id_deadline(&mut self) {
+        self.id_deadline_s = None;
     }
 
     pub fn shared_id(&mut self) -> Option<u16> {
@@ -81,6 +109,7 @@ impl Flights {
     fn end(&mut self, packet_id: u16, lease: Option<Lease>) {
         self.settled.extend(lease);
         self.by_id.remove(&packet_id);
+        self.clear_id_deadline();
         if self.by_id.is_empty() {
             // An emptied map keeps its root node.
             self.by_id = BTreeMap::new();

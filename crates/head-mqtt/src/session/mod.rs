@@ -531,6 +531,14 @@ impl Session for Connection {
             // The client's packets may be waiting in the socket.
             self.restart_keep_alive(now.mono_us);
         }
+        if self.flights.id_deadline_us() <= now.mono_us {
+            self.flights.clear_id_deadline();
+            // While the connection does not read, the acknowledgement may be waiting in the socket.
+            if !self.waits_for_broker() && self.throttled_until_us < now.mono_us {
+                let text = "the client never acknowledged a message, and a newer message needs its packet identifier";
+                self.close(now, Some(Fault::protocol(text)));
+            }
+        }
         let silence = match self.phase {
             Phase::Open => Reason::KEEP_ALIVE_TIMEOUT.because("the client sent nothing within its keep alive"),
             _ => Fault::protocol("the client did not finish CONNECT in time"),
@@ -567,10 +575,11 @@ impl Session for Connection {
 
     fn poll_timeout(&self) -> Option<u64> {
         let retry_us = self.control.as_ref().map_or(NO_DEADLINE, |control| control.retry_us);
+        let delivery_us = self.replay.due_us().min(self.flights.id_deadline_us());
         let next_us = match self.phase {
             Phase::Closed => NO_DEADLINE,
             Phase::Closing => self.deadline_us,
-            _ => self.deadline_us.min(self.report_us).min(retry_us).min(self.replay.due_us()),
+            _ => self.deadline_us.min(self.report_us).min(retry_us).min(delivery_us),
         };
         (next_us != NO_DEADLINE).then_some(next_us)
     }

@@ -128,14 +128,36 @@ fn thousands_of_wildcard_filters_do_not_stop_a_publisher_or_another_users_filter
 }
 
 #[test]
-fn a_message_waits_while_an_older_message_has_its_packet_id() {
+fn a_clean_session_takes_another_packet_id_while_an_older_message_has_the_usual_one() {
     let mut rig = rig(&["p", "s"]);
     rig.ask("s", "subscribe 1 t:1");
     rig.send("p", "publish t old qos=1 id=1");
     rig.send_bytes("p", &crate::lines::encode("publish t x", 5).repeat(49_150));
     rig.send("p", "publish t new qos=1 id=1");
-    assert_eq!(rig.take("s").len(), 49_151);
-    assert_eq!(rig.ask("s", "puback 1"), ["publish t new qos=1 id=1"]);
+    assert_eq!(rig.take("s")[49_151..], ["publish t new qos=1 id=49152"]);
+}
+
+#[test]
+fn a_durable_session_waits_a_minute_for_a_packet_id_and_then_closes_with_a_reason() {
+    let mut rig = rig(&["p", "a durable", "b durable"]);
+    for client in ["a", "b"] {
+        rig.ask(client, "subscribe 1 t:1 u:0");
+    }
+    rig.send("p", "publish t old qos=1 id=1");
+    let others: Vec<u8> =
+        (1..=50).flat_map(|id| crate::lines::encode(&format!("publish u x qos=1 id={id}"), 5)).collect();
+    for _ in 0..49_150 / 50 {
+        rig.send_bytes("p", &others);
+    }
+    rig.send("p", "publish t new qos=1 id=1");
+    rig.wait(59_000);
+    assert_eq!((rig.take("a").len(), rig.take("b").len()), (49_151, 49_151));
+    assert_eq!(rig.ask("a", "puback 1"), ["publish t new qos=1 id=1"]);
+    rig.wait(2_000);
+    assert!(rig.is_connected("a"));
+    assert_eq!(rig.take("b"), ["disconnect 82 explained", "closed"]);
+    assert_eq!(rig.ask("c", "connect id=b durable")[1..], ["publish t old qos=1 id=1 dup"]);
+    assert!(rig.ask("c", "puback 1")[0].starts_with("publish t new qos=1 id=1"));
 }
 
 #[test]
