@@ -212,20 +212,16 @@ fn ranges(
     // A table's row hides the earlier records of its key, even if a filter rejects that row.
     let filters = if relation.declared.columns.key().is_some() { &[] } else { filters };
     let windows: Vec<(i32, Window)> = bounds.keys().filter_map(|at| Some((*at, window(filters, *at)?))).collect();
-    // Producers' times are unordered, so only the broker's own times give a last offset.
-    let is_ordered = relation.configs.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");
-    let mut first_at = |time_of: &dyn Fn(&Window) -> Option<i64>| {
-        let times = windows.iter().filter_map(|(partition, window)| Some((*partition, time_of(window)?)));
-        // Times below zero are special values of the request.
-        client.offsets(&topic, &times.filter(|(_, time)| *time > 0).collect::<Vec<_>>()).map_err(failure_of)
-    };
-    let firsts = first_at(&|window| Some(window.times_ms.0))?;
-    let afters = first_at(&|window| window.times_ms.1.checked_add(1).filter(|_| is_ordered))?;
+    // A time gives only the first offset. Even a topic with `LogAppendTime` has no order of times: the setting can be
+    // newer than the records, clocks step back, and routed messages keep their time. Negative times are special values
+    // of the request.
+    let times = windows.iter().map(|(partition, window)| (*partition, window.times_ms.0)).filter(|(_, time)| *time > 0);
+    let firsts = client.offsets(&topic, &times.collect::<Vec<_>>()).map_err(failure_of)?;
     let range = |(partition, window): &(i32, Window)| {
         let (start, end) = bounds[partition];
         let or_end = |offset: &i64| if *offset < 0 { end } else { *offset };
         let start = start.max(window.offsets.0).max(firsts.get(partition).map_or(0, or_end));
-        let end = end.min(window.offsets.1.saturating_add(1)).min(afters.get(partition).map_or(end, or_end));
+        let end = end.min(window.offsets.1.saturating_add(1));
         Range { partition: *partition, start, end }
     };
     let ranges = windows.iter().map(range).filter(|range| range.start < range.end).collect();
