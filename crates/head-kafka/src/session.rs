@@ -114,6 +114,9 @@ enum State {
     Running(Running),
     /// The response waits for earlier responses.
     Answered(Option<Encoded>),
+    /// The request has closed the connection and gets no response. It stays in the queue and holds back all later
+    /// responses, because a client takes the next response as the one to its oldest request.
+    Abandoned,
     /// A placeholder while the state is moved out.
     Moving,
 }
@@ -594,25 +597,25 @@ impl Session {
     }
 
     fn finish(&mut self, now: Now, at: usize, outcome: Outcome) {
-        let (frame, error_code) = match outcome {
-            Outcome::Answer { frame, error_code } => (Some(frame), error_code),
+        let (state, error_code) = match outcome {
+            Outcome::Answer { frame, error_code } => (State::Answered(Some(frame)), error_code),
             Outcome::Farewell { frame, error_code, reason } => {
                 self.linger_until_us = Some(now.mono_us_after_ms(LINGER_MS));
                 self.close(reason);
-                (Some(frame), error_code)
+                (State::Answered(Some(frame)), error_code)
             }
-            Outcome::Silent => (None, 0),
+            Outcome::Silent => (State::Answered(None), 0),
             Outcome::Reconnect(reason) => {
                 self.ask_to_reconnect(reason);
-                (None, 0)
+                (State::Abandoned, 0)
             }
             Outcome::Close(reason) => {
                 self.close(reason);
-                (None, 0)
+                (State::Abandoned, 0)
             }
         };
         let queued = &mut self.queue[at];
-        queued.state = State::Answered(frame);
+        queued.state = state;
         self.has_served = true;
         if let Some(setting) = crate::errors::deciding_setting(queued.key, error_code) {
             self.charge.memory().refused(

@@ -6,7 +6,7 @@ use super::fetch::{fetch, reads, row, rows, session};
 use contract::{Close, Event, Session};
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeLogDirsRequest, FetchRequest, FindCoordinatorRequest, ListGroupsRequest,
-    MetadataRequest, ProduceResponse,
+    MetadataRequest, ProduceRequest, ProduceResponse,
 };
 use kernel::api::error::{CoordinatorError, PublishError};
 use kernel::{Command, Reply};
@@ -166,6 +166,34 @@ fn no_batch_overtakes_a_redirected_batch_when_the_leader_changes_again() {
         assert!(matches!(client.session.poll_close(), Some(Close::Reconnect(_))));
         assert_eq!(client.high_watermark("t", 0), 1);
     }
+}
+
+#[test]
+fn no_response_follows_a_request_that_closes_the_connection_without_one() {
+    let mut client = Client::several(2, 1).remove(0);
+    assign(&mut client, Some(0));
+    client.make_topic("t", 2);
+    let moving = client.placement("t", 0).shard;
+    assert_ne!(client.placement("t", 1).shard, moving);
+    client.produce("t", 0, &["a"]);
+    let mut table = NodeTable::clone(client.kernel.catalog().nodes());
+    table.shards[moving.0 as usize].owner = Some(NodeId(1));
+    client.kernel.set_nodes(table);
+    let numbering = Numbering { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
+    let redirected = produce_request("t", 0, -1, Some(build(&[NewRecord::default()], numbering).bytes().clone()));
+    assert_eq!(client.call(9, &redirected).responses[0].partition_responses[0].error_code, NOT_LEADER);
+    assign(&mut client, Some(0));
+
+    // The mixed request waits for its other partition, so the request behind it starts before the close.
+    let other = produce_request("t", 1, -1, Some(batch_of(&["b"])));
+    let mut mixed = redirected;
+    mixed.topic_data[0].partition_data.push(other.topic_data[0].partition_data[0].clone());
+    let [first, ..] = [&other, &mixed, &other].map(|request| client.write(9, 9, request));
+    client.run();
+    assert!(matches!(client.session.poll_close(), Some(Close::Reconnect(_))));
+    assert_eq!(client.high_watermark("t", 1), 3);
+    let responses = std::iter::from_fn(|| client.receive::<ProduceRequest>(9));
+    assert_eq!(Vec::from_iter(responses.map(|(correlation_id, _)| correlation_id)), [first]);
 }
 
 #[test]
