@@ -153,6 +153,7 @@ impl Connection {
                 Outcome::Skipped => self.flights.settled.extend(self.lease_of(&delivery)),
                 Outcome::Dropped(reason) => pass.dropped.push((reason, delivery.lease)),
             }
+            self.flights.clear_id_deadline();
             if self.is_of_backlog(&delivery) {
                 self.outbound.missed_count -= 1;
             }

@@ -66,7 +66,6 @@ impl Flights {
     /// until [`Flights::id_deadline_us`], when the connection closes, so that the next one repeats the old message.
     pub fn own_id(&mut self, now: Now, key: u64, is_durable: bool) -> Option<u16> {
         if !self.by_id.contains_key(&id_of(key)) {
-            self.clear_id_deadline();
             return Some(id_of(key));
         }
         if !is_durable {
@@ -130,6 +129,7 @@ impl Connection {
             (AckKind::Pubrec, Some(Flight::Pubrec(lease))) if reason.is_failure() => flights.end(packet_id, lease),
             (AckKind::Pubrec, Some(Flight::Pubrec(Some(lease)))) => {
                 flights.set(packet_id, Flight::Storing(lease.handle.key));
+                flights.clear_id_deadline();
                 flights.handshake.get_or_insert_default().received.push(lease);
             }
             (AckKind::Pubrec, Some(Flight::Pubrec(None) | Flight::Pubcomp(_))) => self.send_pubrel(packet_id),

@@ -531,6 +531,10 @@ impl Session for Connection {
             // The client's packets may be waiting in the socket.
             self.restart_keep_alive(now.mono_us);
         }
+        if self.phase == Phase::Open {
+            // A message that waits for its packet id may have expired meanwhile.
+            self.deliver(now);
+        }
         if self.flights.id_deadline_us() <= now.mono_us {
             self.flights.clear_id_deadline();
             // While the connection does not read, the acknowledgement may be waiting in the socket.

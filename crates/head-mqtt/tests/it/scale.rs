@@ -139,8 +139,8 @@ fn a_clean_session_takes_another_packet_id_while_an_older_message_has_the_usual_
 
 #[test]
 fn a_durable_session_waits_a_minute_for_a_packet_id_and_then_closes_with_a_reason() {
-    let mut rig = rig(&["p", "a durable", "b durable"]);
-    for client in ["a", "b"] {
+    let mut rig = rig(&["p", "a durable", "b durable", "u durable"]);
+    for client in ["a", "b", "u"] {
         rig.ask(client, "subscribe 1 t:1 u:0");
     }
     rig.send("p", "publish t old qos=1 id=1");
@@ -153,8 +153,9 @@ fn a_durable_session_waits_a_minute_for_a_packet_id_and_then_closes_with_a_reaso
     rig.wait(59_000);
     assert_eq!((rig.take("a").len(), rig.take("b").len()), (49_151, 49_151));
     assert_eq!(rig.ask("a", "puback 1"), ["publish t new qos=1 id=1"]);
+    rig.send("u", "unsubscribe 2 t");
     rig.wait(2_000);
-    assert!(rig.is_connected("a"));
+    assert!(rig.is_connected("a") && rig.is_connected("u"));
     assert_eq!(rig.take("b"), ["disconnect 82 explained", "closed"]);
     assert_eq!(rig.ask("c", "connect id=b durable")[1..], ["publish t old qos=1 id=1 dup"]);
     assert!(rig.ask("c", "puback 1")[0].starts_with("publish t new qos=1 id=1"));
