@@ -20,6 +20,9 @@ import traceback
 class Skip(Exception):
     """The case cannot be run here, because of `reason`."""
 
+    # Ends the reason of a skip by design. The nightly record leaves such skips out, because another step has the case.
+    BY_DESIGN = "only the whole suite against one node runs it"
+
 
 class Refused(Exception):
     """The broker returned the protocol error `code`."""

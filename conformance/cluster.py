@@ -27,7 +27,7 @@ STORE_LOCK = threading.Lock()
 
 def needs_one_node(reason):
     if IS_ON:
-        raise Skip(reason)
+        raise Skip(f"{reason}, so {Skip.BY_DESIGN}")
 
 
 @functools.cache

@@ -25,7 +25,7 @@ def managed_broker(shared):
     if shared.kind is RabbitMq:
         return managed_rabbitmq()
     if shared.kind is not Polylog or cluster.IS_ON:
-        raise Skip("the case needs a single node of its own")
+        raise Skip(f"the case needs a node of its own, so {Skip.BY_DESIGN}")
     return Polylog()
 
 

@@ -200,7 +200,7 @@ def cases(programs, absent):
     def run(check):
         for name in ["debezium", "psql"]:
             if name not in programs:
-                raise Skip(absent.get(name, "it is not installed"))
+                raise Skip(absent.get(name, Skip.BY_DESIGN))
         with Postgres({"wal_level": "logical"}) as server, server.connect() as database, Served() as broker:
             check(programs["debezium"], server, database, broker)
 

@@ -141,7 +141,7 @@ def same_results(engine, results, event_count):
 def cases(programs, absent):
     def beside_flink():
         if "flink" not in programs:
-            raise Skip(absent.get("flink", "it is not installed"))
+            raise Skip(absent.get("flink", Skip.BY_DESIGN))
         same_results("Flink", lambda broker, names: in_flink(programs["flink"], broker, names), 30_000)
 
     name = "Nexmark's queries give the same rows"

@@ -223,7 +223,7 @@ def cases(programs, absent):
 
     def with_program(name, work):
         if name not in programs:
-            raise Skip(absent.get(name, "it is not installed"))
+            raise Skip(absent.get(name, Skip.BY_DESIGN))
         work(programs[name])
 
     readers = "DuckDB 1.5.5, PyIceberg 0.12.0"

@@ -21,6 +21,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
+/// `Skip.BY_DESIGN` of `conformance/case.py`. Another step runs a case that is skipped for this reason.
+const SKIPPED_BY_DESIGN: &str = "only the whole suite against one node runs it";
 
 /// One `cargo xtask` command.
 struct Step {
@@ -207,6 +209,7 @@ fn run(
         line.replace(&format!("{}/", workspace.root.display()), "")
     };
     let line = portable(last_line(&kept));
+    let is_skip = |line: &&str| line.starts_with("skipped: ") && !line.ends_with(SKIPPED_BY_DESIGN);
     let is_over = took >= Duration::from_secs(minutes_max * 60);
     Ok(StepResult {
         command,
@@ -214,7 +217,7 @@ fn run(
         commit: commit.to_owned(),
         date: process::answer(Command::new("date").args(["--utc", "+%F"]))?.trim().to_owned(),
         passed: kept.ok,
-        skips: kept.output.lines().filter(|line| line.starts_with("skipped: ")).map(portable).collect(),
+        skips: kept.output.lines().filter(is_skip).map(portable).collect(),
         seconds: took.as_secs(),
         last_line: if is_over { format!("timed out after {minutes_max} min; {line}") } else { line },
     })
