@@ -83,11 +83,11 @@ fn steps() -> Vec<Step> {
         step(5, "torture replicated --only power-cut --variant leader --planted sync-left-out"),
         step(15, "torture flood"),
         step(75, "torture flood-table"),
-        step(33, "conformance kafka amqp --release"),
+        step(75, "conformance kafka amqp --release"),
         step(45, "conformance rocketmq --release"),
         step(30, "conformance mqtt --release"),
         step(20, "conformance http --release"),
-        more(3, "conformance kafka --release --only loops/kills", "--rounds", 50),
+        more(15, "conformance kafka --release --only loops/kills", "--rounds", 50),
         more(25, "conformance sql --release", "--rounds", 50),
         step(5, "conformance schemas --release"),
         // Most of this time installs and starts Keycloak.
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1515;
+    const MINUTES_MAX: u64 = 1569;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
