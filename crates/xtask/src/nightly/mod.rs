@@ -144,18 +144,19 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     for step in &selected {
         let command = step.command(part);
         let is_covered = |earlier: &StepResult| earlier.command == command || earlier.command == step.command(1);
-        let earlier = record.0.get(&step.words).filter(|earlier| earlier.passed && earlier.skips.is_empty());
+        let earlier = record.0.get(&step.words).filter(|earlier| earlier.is_clean());
         if !is_fresh && earlier.is_some_and(|earlier| earlier.commit == commit && is_covered(earlier)) {
             continue;
         }
         let result = run(workspace, &itself, command, step.minutes_max, &commit)?;
-        println!("    {}, {} s: {}", if result.passed { "passed" } else { "FAILED" }, result.seconds, result.last_line);
+        println!("    {}, {} s: {}", result.verdict(), result.seconds, result.last_line);
         result.skips.iter().for_each(|skip| println!("    {skip}"));
-        failed_count += usize::from(!result.passed);
+        failed_count += usize::from(!result.is_clean());
         record.0.insert(step.words.clone(), result);
         record.save(workspace, &listed_steps())?;
     }
-    println!("{failed_count} of {} steps failed; commit {} and {}", selected.len(), record::FILE, record::PAGE);
+    println!("{failed_count} of {} steps failed or skipped checks", selected.len());
+    println!("commit {} and {}", record::FILE, record::PAGE);
     Ok(failed_count == 0)
 }
 
@@ -256,6 +257,12 @@ mod tests {
         for suite in suites.iter().filter(|suite| suite.long || suite.nightly) {
             assert!(whole.iter().any(|step| step.words.split(' ').any(|word| word == suite.name)), "{}", suite.name);
         }
+    }
+
+    #[test]
+    fn the_suites_give_the_same_reason_for_a_skip_by_design() {
+        let source = Workspace::find(Default::default()).unwrap().read("conformance/case.py").unwrap();
+        assert!(source.contains(&format!("BY_DESIGN = {SKIPPED_BY_DESIGN:?}")));
     }
 
     #[test]

@@ -32,6 +32,21 @@ pub struct StepResult {
     pub last_line: String,
 }
 
+impl StepResult {
+    /// True if every check of the command has run and passed.
+    pub fn is_clean(&self) -> bool {
+        self.passed && self.skips.is_empty()
+    }
+
+    pub fn verdict(&self) -> &'static str {
+        match (self.passed, self.skips.is_empty()) {
+            (false, _) => "failed",
+            (true, false) => "skipped checks",
+            (true, true) => "passed",
+        }
+    }
+}
+
 /// The results by the steps' commands without their amounts.
 #[derive(Debug, Default, PartialEq)]
 pub struct Record(pub BTreeMap<String, StepResult>);
@@ -97,17 +112,16 @@ impl Record {
         let mut rows = String::new();
         let mut passed_count = 0;
         for (step, whole) in steps {
-            let Some(StepResult { command, commit, date, passed, skips, seconds, .. }) = self.0.get(step) else {
+            let Some(result @ StepResult { command, commit, date, seconds, .. }) = self.0.get(step) else {
                 rows += &format!("| `{whole}` | **no record** | | | |\n");
                 continue;
             };
-            let outcome = match (passed, command == whole) {
-                (false, _) => "**failed**".to_owned(),
-                _ if !skips.is_empty() => "**skipped checks**".to_owned(),
+            let outcome = match (result.is_clean(), command == whole) {
+                (false, _) => format!("**{}**", result.verdict()),
                 (true, false) => format!("**only in part**, with `{}`", command.trim_start_matches(step).trim_start()),
-                (true, true) => "passed".to_owned(),
+                (true, true) => result.verdict().to_owned(),
             };
-            passed_count += usize::from(*passed && skips.is_empty() && command == whole);
+            passed_count += usize::from(result.is_clean() && command == whole);
             rows += &format!("| `{whole}` | {outcome} | `{commit}` | {date} | {} |\n", seconds.div_ceil(60));
         }
         let heading = "| `cargo xtask` | latest result | commit | date | minutes |\n|---|---|---|---|---|";
