@@ -186,6 +186,9 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     if options.cluster && (options.peer || options.write_page) {
         return Err("--cluster goes with neither --peer nor --write-page".to_owned());
     }
+    if options.write_page && !options.peer && (options.quick || options.only.is_some()) {
+        return Err("a page shows all cases, so --write-page goes with neither --quick nor --only".to_owned());
+    }
     if named.is_empty() {
         named.extend(&suites);
     }
@@ -300,7 +303,7 @@ fn keep_peer(place: &SuiteDirs, peer: &str, options: &Options, results: &Path) -
     let kept = compat(place.workspace, peer);
     let mut command = place.script(Path::new("python3"), "../peer_results.py");
     command.arg(results);
-    if options.only.is_some() && kept.exists() {
+    if (options.quick || options.only.is_some()) && kept.exists() {
         command.arg("--into").arg(&kept);
     }
     let made = process::answer(&mut command)?;
@@ -367,6 +370,15 @@ fn page(place: &SuiteDirs, python: &Path, peer: Option<&str>, options: &Options,
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partial_run_refuses_to_write_the_page() {
+        let workspace = Workspace::find(Default::default()).unwrap();
+        for words in ["http --write-page --quick", "http --write-page --only sqs"] {
+            let arguments: Vec<_> = words.split(' ').map(String::from).collect();
+            assert!(command(&workspace, &arguments).unwrap_err().starts_with("a page shows all cases"));
+        }
+    }
 
     #[test]
     fn results_are_counted_one_case_a_line() {
