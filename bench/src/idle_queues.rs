@@ -54,7 +54,7 @@ pub fn run(options: &Options, root: &Path, program: &Path) -> Result<bool, Strin
             None,
         );
         run.row("memory", resident_mb(&broker)?, "MB", Some(MEMORY_MB_MAX));
-        run.row("log lines", std::fs::metadata(&plan.log)?.len() as f64 / 1e6, "MB", Some(LOG_MB_MAX));
+        run.row("log output", std::fs::metadata(&plan.log)?.len() as f64 / 1e6, "MB", Some(LOG_MB_MAX));
 
         for number in (0..QUEUE_COUNT).step_by(FILLED_STEP as usize) {
             let properties = Properties { persistent: true, ..Properties::default() };
