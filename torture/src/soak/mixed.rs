@@ -12,6 +12,7 @@ use super::{TIMEOUT, words};
 use bytes::Bytes;
 use checker::rng::Rng;
 use model::batch::{self, NewRecord, Numbering};
+use rig::kafka::Api::{CreateTopics, DeleteTopics};
 use rig::kafka::groups::Membership;
 use rig::kafka::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
 use rig::now_ms;
@@ -77,6 +78,8 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, mixed: &'scope Mixed, add
                     Ok(()) => return,
                     Err(WireError::Io(_)) => {}
                     Err(WireError::Refused { code, .. }) if code.coordinator_busy() => {}
+                    // The node has lost shard 0. An admin client looks the controller up again, and retries.
+                    Err(WireError::Refused { api: CreateTopics | DeleteTopics, code: Code::NOT_CONTROLLER }) => {}
                     Err(error) => mixed.wrong.lock().unwrap_or_else(PoisonError::into_inner).push(error.to_string()),
                 }
                 std::thread::sleep(RECONNECT_BACKOFF);

@@ -172,6 +172,7 @@ impl Code {
     pub const UNKNOWN_MEMBER_ID: Code = Code(25);
     pub const REBALANCE_IN_PROGRESS: Code = Code(27);
     pub const TOPIC_ALREADY_EXISTS: Code = Code(36);
+    pub const NOT_CONTROLLER: Code = Code(41);
     pub const OUT_OF_ORDER_SEQUENCE_NUMBER: Code = Code(45);
     pub const KAFKA_STORAGE_ERROR: Code = Code(56);
     pub const NON_EMPTY_GROUP: Code = Code(68);
@@ -205,6 +206,7 @@ impl Code {
             35 => "UNSUPPORTED_VERSION",
             36 => "TOPIC_ALREADY_EXISTS",
             37 => "INVALID_PARTITIONS",
+            41 => "NOT_CONTROLLER",
             42 => "INVALID_REQUEST",
             45 => "OUT_OF_ORDER_SEQUENCE_NUMBER",
             46 => "DUPLICATE_SEQUENCE_NUMBER",
