@@ -182,6 +182,8 @@ impl Soak {
         // The cluster has recovered once its jobs and its mirror have caught up.
         self.warnings.read()?;
         self.warnings.has_cause = false;
+        // The run goes on, because it may find more. But nobody should wait two hours for a verdict that is certain.
+        self.warnings.failures().for_each(|failure| println!("  FAILED so far: {failure}"));
         println!("  the round took {:.0?}", begin.elapsed());
         replicated::delete_objects(LASTING_NODE, &clients)
     }
