@@ -26,9 +26,9 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After an attempt of this length, the waits begin again at the shortest wait.
 const STEADY_TIME: Duration = Duration::from_secs(10);
-/// A planned restart moves shards away and back, and so ends a few connections in quick succession. After more short
-/// attempts than this, the cause lasts, and the log must warn of it.
-const ROUTINE_RECONNECTS_MAX: usize = 3;
+/// A planned restart moves shards away and back, and each move can end a connection. The number of reconnects thus
+/// grows with the number of shards, and is no sign of a fault. The log warns after this time without a steady attempt.
+const ROUTINE_RECONNECT_TIME: Duration = Duration::from_secs(60);
 /// A stopped link between sites has this long to tell the other site why it ends.
 const GOODBYE_TIME: Duration = Duration::from_secs(1);
 /// A stopped link of queues has this long to settle its messages in flight, which would otherwise arrive twice.
@@ -112,22 +112,37 @@ fn served_home_shards(node: &Node) -> BTreeMap<ShardId, NamespaceId> {
     home_shards.filter(|(home_shard, _)| node.format.get() >= Format::V4 && is_served(*home_shard)).collect()
 }
 
+/// The short attempts since a link's start or its last steady attempt.
+struct Retries {
+    since: Instant,
+    backoff: ReconnectDelay,
+    last_error: Option<String>,
+}
+
+impl Retries {
+    fn since(since: Instant) -> Retries {
+        Retries { since, backoff: ReconnectDelay::default(), last_error: None }
+    }
+
+    /// Returns whether a planned close of this attempt is still routine.
+    fn end_attempt(&mut self, began: Instant, now: Instant) -> bool {
+        if now - began > STEADY_TIME {
+            *self = Retries::since(now);
+        }
+        now - self.since <= ROUTINE_RECONNECT_TIME
+    }
+}
+
 impl LinkRunner {
     fn supervise(self) {
-        let mut backoff = ReconnectDelay::default();
-        let mut last_error = None;
-        let mut last_steady_number = 0;
+        let mut retries = Retries::since(Instant::now());
         for number in 0.. {
             let began = Instant::now();
             let Some(Ended { outcome, counts }) = self.attempt(number) else { return };
-            if began.elapsed() > STEADY_TIME {
-                backoff = ReconnectDelay::default();
-                last_error = None;
-                last_steady_number = number;
-            }
+            let is_routine = retries.end_attempt(began, Instant::now());
             let outcome = match outcome {
                 Close::Done => Ok(()),
-                Close::Reconnect(why) if number - last_steady_number <= ROUTINE_RECONNECTS_MAX => {
+                Close::Reconnect(why) if is_routine => {
                     tracing::info!(link = self.wanted.name, why, "a link connects again");
                     Ok(())
                 }
@@ -138,12 +153,12 @@ impl LinkRunner {
             }
             let rest = async {
                 if let Err(why) = outcome {
-                    if last_error.replace(why.clone()).as_ref() != Some(&why) {
+                    if retries.last_error.replace(why.clone()).as_ref() != Some(&why) {
                         tracing::warn!(link = self.wanted.name, why, "a link does not work, and tries again");
                     }
                     self.tell(Change::Report(Box::new(Report { counts, ..Report::broken(why) }))).await;
                 }
-                tokio::time::sleep(backoff.next_wait()).await;
+                tokio::time::sleep(retries.backoff.next_wait()).await;
             };
             if self.shared.node.runtime.block_on(self.unless_stopped(rest)).is_none() {
                 return;
@@ -245,6 +260,25 @@ impl LinkRunner {
             biased;
             _ = stop.changed() => None,
             outcome = work => Some(outcome),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_planned_closes_is_routine_until_a_minute_has_had_no_steady_attempt() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut retries = Retries::since(start);
+        for steady_end_s in [100, 200] {
+            assert!(retries.end_attempt(at(steady_end_s - 11), at(steady_end_s)));
+            for second in steady_end_s..steady_end_s + 60 {
+                assert!(retries.end_attempt(at(second), at(second + 1)));
+            }
+            assert!(!retries.end_attempt(at(steady_end_s + 60), at(steady_end_s + 61)));
         }
     }
 }
