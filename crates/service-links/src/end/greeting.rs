@@ -52,10 +52,11 @@ pub(super) async fn dial(
     let login = remote.user.map(|user| (user.into(), Secret(password.unwrap_or_default().into())));
     let version_min = *VERSIONS.start();
     let version_max = link_task.version_max();
+    link_task.change(|common| common.offered_version = version_max);
     send(&link_task, &Frame::Hello(Hello { magic: MAGIC, version_min, version_max, namespace, login }));
     let other = match next(&link_task).await {
         Frame::Welcome { version, site } if (version_min..=version_max).contains(&version) => {
-            link_task.change(|common| (common.offered_version, common.version) = (version_max, version));
+            link_task.change(|common| common.version = version);
             site
         }
         _ => return Err(UNAUTHENTICATED.to_owned()),

@@ -184,8 +184,7 @@ impl End {
         if self.close.is_none() {
             let (Ending::Asked(why) | Ending::Reconnect(why) | Ending::Fault(why)) = &ending;
             let mut common = self.common.lock();
-            // During the greeting, the other end may not know the version yet.
-            let knows_reconnect = matches!(self.stage, Stage::Open(_)) && common.version >= RECONNECT_VERSION;
+            let knows_reconnect = common.version >= RECONNECT_VERSION;
             let is_planned = !matches!(ending, Ending::Fault(_));
             let last = if is_planned && knows_reconnect { Frame::Reconnect } else { Frame::Bye };
             common.exchange.send_last(&last(why.clone()));
@@ -200,7 +199,10 @@ impl End {
     fn handle_frame(&mut self, frame: Frame, memory_bytes: usize) -> Result<(), &'static str> {
         let common = &mut *self.common.lock();
         let now = self.tasks.now();
-        if frame.version_min() > common.version.max(1) {
+        // The accepting end learns the version from `Hello`, and may have to close before its `Welcome` tells it.
+        let is_early_close = common.version == 0 && matches!(frame, Frame::Reconnect(_));
+        let version = if is_early_close { common.offered_version } else { common.version };
+        if frame.version_min() > version.max(1) {
             return Err("a frame of a later version");
         }
         match (frame, &self.stage) {

@@ -45,6 +45,12 @@ fn dialled(direction: Direction) -> End {
 }
 
 fn dialled_with_version(direction: Direction, version: u16) -> End {
+    let mut end = dialling(direction);
+    feed(&mut end, &[Frame::Welcome { version, site: Site { id: SiteId([2; 16]), ..Site::default() } }]);
+    end
+}
+
+fn dialling(direction: Direction) -> End {
     let topics = vec![NamePair { local: "shared.*".into(), remote: "*".into() }];
     let kind = Kind::Copy(Copying { direction, topics, hops_max: 1 });
     let definition = Definition { name: "dr".into(), kind, remote: Some(Remote::default()), local_user: None };
@@ -59,9 +65,7 @@ fn dialled_with_version(direction: Direction, version: u16) -> End {
         order: None,
         skipped: Vec::new(),
     };
-    let mut end = End::dial(&peer(), Site::default(), Arc::new(client()), link, None);
-    feed(&mut end, &[Frame::Welcome { version, site: Site { id: SiteId([2; 16]), ..Site::default() } }]);
-    end
+    End::dial(&peer(), Site::default(), Arc::new(client()), link, None)
 }
 
 fn offer(target: &str) -> Frame {
@@ -179,4 +183,16 @@ fn from_version_2_on_the_other_site_tells_a_planned_close_from_a_fault() {
     ];
     assert_eq!(closes.map(|close| is_fault_over_there(1, close)), [true, true, true]);
     assert_eq!(closes.map(|close| is_fault_over_there(2, close)), [false, false, true]);
+}
+
+#[test]
+fn a_planned_close_during_the_login_is_no_fault_at_the_dialling_site() {
+    let mut dialler = dialling(Direction::In);
+    let mut acceptor = End::accept(&peer(), Site::default());
+    dialler.handle_timeout(Now::default(), &Catalog::default());
+    feed(&mut acceptor, &output(&mut dialler));
+    acceptor.poll_driver_request().unwrap();
+    acceptor.handle_stop(Now::default());
+    feed(&mut dialler, &output(&mut acceptor));
+    assert!(matches!(dialler.poll_close(), Some(Close::Reconnect(why)) if why.ends_with("the node stops")));
 }
