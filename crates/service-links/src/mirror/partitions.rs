@@ -230,7 +230,9 @@ impl Partitions {
                     continue;
                 }
                 Some(Reply::Read(Err(error))) => {
-                    return Err(Halt::Fault(bundle::unreadable(&row.name(&catalog, &ctx), row.address, &error)));
+                    let why = bundle::unreadable(&row.name(&catalog, &ctx), row.address, &error);
+                    let has_moved = matches!(error, ReadError::NotOwner);
+                    return Err(if has_moved { Halt::Reconnect(why) } else { Halt::Fault(why) });
                 }
                 Some(_) => return Err(Halt::unfitting()),
             };
