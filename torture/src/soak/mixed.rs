@@ -232,8 +232,16 @@ fn compacted(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Resul
 }
 
 fn topics(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(), WireError> {
+    let name_of = |number| format!("soak-made-{number}");
+    // A fault may have interrupted the previous connection. Its topic would stay, and look like a leak of the broker.
+    if let Some(previous) = mixed.topics.load(Ordering::Relaxed).checked_sub(1) {
+        match connection.delete_topic(&name_of(previous)) {
+            Ok(()) | Err(WireError::Refused { code: Code::UNKNOWN_TOPIC_OR_PARTITION, .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
     while !mixed.ending() {
-        let name = format!("soak-made-{}", mixed.topics.fetch_add(1, Ordering::Relaxed));
+        let name = name_of(mixed.topics.fetch_add(1, Ordering::Relaxed));
         connection.create_topic(&name, rng.within(1..20) as i32, &[])?;
         let record = NewRecord { value: Some(vec![7; 1_000].into()), timestamp_ms: now_ms(), ..NewRecord::default() };
         send(connection, &name, &vec![record; rng.within(1..20) as usize])?;
