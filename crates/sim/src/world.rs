@@ -651,6 +651,11 @@ impl World {
     pub fn failed(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.fatal().is_some())
     }
+
+    /// Whether a command may have waited for a moving partition at a shard whose WAL has failed. It gets `NotOwner`.
+    pub fn may_have_failed_arrival(&self) -> bool {
+        self.mover.is_some() && self.failed()
+    }
 }
 
 /// Drops a half-started process only after the disk has seen the crash, so in-flight operations do not complete.

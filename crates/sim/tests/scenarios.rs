@@ -64,6 +64,11 @@ fn a_mirror_that_is_promoted_while_it_copies_a_partition_anew_loses_no_record() 
 }
 
 #[test]
+fn a_read_that_awaits_a_moving_partition_is_refused_when_the_next_shard_fails() {
+    clean("partition-moves", 1_798_857_331_245..1_798_857_331_246, 2);
+}
+
+#[test]
 fn a_fifo_queue_knows_a_retry_through_a_node_that_lags_behind_an_upgrade() {
     clean("sqs", 1_798_807_596_496..1_798_807_596_497, 1);
 }

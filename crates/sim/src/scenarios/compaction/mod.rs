@@ -370,6 +370,7 @@ impl<'a> Run<'a> {
                     Ok(())
                 }
                 Err(ReadError::Storage) => Ok(()),
+                Err(ReadError::NotOwner) if self.world.may_have_failed_arrival() => Ok(()),
                 Err(ReadError::NotFound) if self.not_made(asked.partition) => Ok(()),
                 Err(error) => Err(format!("{asked:?} was refused: {error:?}")),
             },
@@ -382,6 +383,7 @@ impl<'a> Run<'a> {
                     Ok(())
                 }
                 Err(TrimError::LogFailed) => Ok(()),
+                Err(TrimError::NotOwner) if self.world.may_have_failed_arrival() => Ok(()),
                 Err(TrimError::NotFound) if self.not_made(asked.partition) => Ok(()),
                 other => Err(format!("the trim of {asked:?} was answered {other:?}")),
             },

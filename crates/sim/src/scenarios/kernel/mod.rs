@@ -574,6 +574,7 @@ impl<'a> Run<'a> {
                     Ok(())
                 }
                 Err(TrimError::LogFailed) => Ok(()),
+                Err(TrimError::NotOwner) if self.world.may_have_failed_arrival() => Ok(()),
                 Err(TrimError::NotOwner) => Err("a shard of this process refused a trim as not its own".into()),
             },
             (Pending::Declare { id, topic }, Reply::Declared(outcome)) => self.declared(id, topic, outcome.map(drop)),
