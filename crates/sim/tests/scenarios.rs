@@ -69,6 +69,11 @@ fn a_read_that_awaits_a_moving_partition_is_refused_when_the_next_shard_fails() 
 }
 
 #[test]
+fn a_shard_that_hands_a_partition_over_wakes_its_readers_before_its_last_acknowledgements() {
+    clean("partition-moves", 1_798_859_492_389..1_798_859_492_390, 2);
+}
+
+#[test]
 fn a_fifo_queue_knows_a_retry_through_a_node_that_lags_behind_an_upgrade() {
     clean("sqs", 1_798_807_596_496..1_798_807_596_497, 1);
 }

@@ -85,6 +85,11 @@ impl Journal {
         self.stored.recount(id, None, &self.segments);
         self.release.forget_watermarks(id);
         let Some(partition) = self.state.partitions.get_mut(id) else { return };
+        // The closed frames will still acknowledge their appends, but no longer fire a watch. A head that has a watch
+        // answers fetches from memory, and would report a high watermark below those acknowledged records.
+        if let Some(watches) = partition.watches.take() {
+            self.watches.fire(id, *watches);
+        }
         let row = HostedRow { partition: id, index: partition.index, epoch_base: partition.epoch_base };
         let mut former = Partition::new(former_topic(), row);
         // The hidden runs (invariant 2) lie below the first remote run, and the next start must not find them again.
