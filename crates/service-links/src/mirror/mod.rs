@@ -17,6 +17,7 @@ use crate::end::link_task::{Halt, LinkTask, Phase, Sites};
 use crate::requests::{Answer, Change, MET};
 use crate::wire::Stance;
 use kernel::api::query::QueueQuery;
+use kernel::api::queue::QueueError;
 use kernel::mirror::{SiteRole, SiteStatus};
 use kernel::{Command, Reply};
 use roles::{Meeting, Step};
@@ -98,10 +99,12 @@ fn stance(link: &LinkTask) -> Stance {
 
 /// A mirror drops everything that its primary site lacks, so a namespace with its own data must not become a mirror.
 async fn require_empty(link: &LinkTask) -> Result<(), Halt> {
-    let Reply::QueuesDescribed(Ok(report)) =
-        link.ask(link.home_shard(), Command::DescribeQueues(QueueQuery::Usage)).await
-    else {
-        return Err(Halt::fault("the vhost's shard is not available"));
+    let report = match link.ask(link.home_shard(), Command::DescribeQueues(QueueQuery::Usage)).await {
+        Reply::QueuesDescribed(Ok(report)) => report,
+        Reply::QueuesDescribed(Err(QueueError::NotOwner)) => {
+            return Err(Halt::Reconnect("the vhost's shard has moved".to_owned()));
+        }
+        _ => return Err(Halt::fault("the vhost's shard is not available")),
     };
     let usage = report.usage.ok_or_else(|| Halt::fault(kernel::mirror::MirrorError::Denied))?;
     let topic_count = link.catalog().topics(&link.ctx()).count();

@@ -3,6 +3,7 @@
 
 mod copies;
 mod mirrors;
+mod moves;
 mod strangers;
 mod values;
 mod verifications;

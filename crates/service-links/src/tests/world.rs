@@ -10,7 +10,7 @@ use crate::report::Report;
 use crate::requests::{Answer, Request, Shown, Verb};
 use crate::{End, Site};
 use bytes::{Bytes, BytesMut};
-use contract::{Event, Peer, Session, Stream, Submission, login};
+use contract::{Close, Event, Peer, Session, Stream, Submission, login};
 use kernel::api::command::{DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
 use kernel::mirror::SiteId;
 use kernel::mirror::ancestry::HistoryId;
@@ -48,6 +48,10 @@ pub struct TestSite {
     pub shards: Shards,
     /// Changes each command of the site's end, to plant a fault that the link does not notice.
     pub tamper: fn(&mut Command),
+    /// After this many further requests of the site's end, one gets `NotOwner`, as from a shard that has just moved.
+    pub not_owner_after: Option<usize>,
+    /// The reasons of the closes that the site would log as warnings.
+    pub faults: Vec<String>,
     end: Option<End>,
     /// The bytes on their way to this site, each with its time of arrival. `None` closes the connection.
     arriving: VecDeque<(u64, Option<Bytes>)>,
@@ -63,8 +67,16 @@ impl TestSite {
         let history = HistoryId(u64::from(id.0[0]) << 32);
         let config = ShardConfig { shard_count, history, producer_prefix: id.0[0].into(), ..ShardConfig::default() };
         let shards = Shards::new(now, config, || vec![crate::coordinator(), Box::<super::values::Values>::default()]);
-        let mut site =
-            TestSite { id, shards, tamper: |_| {}, end: None, arriving: VecDeque::new(), input: BytesMut::new() };
+        let mut site = TestSite {
+            id,
+            shards,
+            tamper: |_| {},
+            not_owner_after: None,
+            faults: Vec::new(),
+            end: None,
+            arriving: VecDeque::new(),
+            input: BytesMut::new(),
+        };
         site.start(now);
         site
     }
@@ -88,6 +100,17 @@ impl TestSite {
         let shard = submission.shard;
         self.shards.submit(now, submission);
         self.shards.drain(now, shard);
+    }
+
+    fn submit_or_refuse(&mut self, now: Now, submission: Submission) {
+        if let Some((count, refusal)) = self.not_owner_after.zip(Reply::not_owner(&submission.command)) {
+            self.not_owner_after = count.checked_sub(1);
+            if count == 0 {
+                let event = Event::Reply(submission.request_id, refusal);
+                return self.shards.events.push_back((submission.ctx.connection, event));
+            }
+        }
+        self.submit(now, submission);
     }
 
     fn drop_end(&mut self, now: Now) {
@@ -131,9 +154,12 @@ impl TestSite {
         leaving.extend(std::iter::from_fn(|| end.poll_output(now)).map(Some));
         let mut commands: Vec<_> = std::iter::from_fn(|| end.poll_command()).collect();
         commands.iter_mut().for_each(|submission| (self.tamper)(&mut submission.command));
-        let is_closed = end.poll_close().is_some();
-        commands.into_iter().for_each(|submission| self.submit(now, submission));
-        if is_closed {
+        let close = end.poll_close();
+        commands.into_iter().for_each(|submission| self.submit_or_refuse(now, submission));
+        if let Some(close) = close {
+            if let Close::Fault(why) = close {
+                self.faults.push(why);
+            }
             leaving.push(None);
             self.drop_end(now);
         }
