@@ -155,6 +155,17 @@ impl History {
         self.entries.push(Entry { at_us, event });
     }
 
+    /// Attributes these sends to another client. They must then keep their order only among that client's sends.
+    pub fn reassign_sends(&mut self, ops: &[Op], to: u32) {
+        for entry in &mut self.entries {
+            if let Event::Send { op, client, .. } = &mut entry.event
+                && ops.contains(op)
+            {
+                *client = to;
+            }
+        }
+    }
+
     /// All events, in order.
     pub fn entries(&self) -> &[Entry] {
         &self.entries

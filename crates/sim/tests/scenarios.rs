@@ -74,6 +74,11 @@ fn a_shard_that_hands_a_partition_over_wakes_its_readers_before_its_last_acknowl
 }
 
 #[test]
+fn a_producer_without_idempotence_may_overtake_the_sends_of_its_abandoned_connection() {
+    clean("kafka", 1_798_871_397_299..1_798_871_397_300, 1);
+}
+
+#[test]
 fn a_fifo_queue_knows_a_retry_through_a_node_that_lags_behind_an_upgrade() {
     clean("sqs", 1_798_807_596_496..1_798_807_596_497, 1);
 }

@@ -883,7 +883,17 @@ impl Wired for Run<'_> {
         match &mut state.kind {
             Kind::Producer { boxes, .. } => {
                 for outbox in boxes.values_mut() {
-                    for op in outbox.disconnected() {
+                    let in_doubt = outbox.disconnected();
+                    // The broker still serves the old connection, whose sends may be waiting for capacity. It cannot
+                    // know that the next connection has the same producer, because these sends have no sequences.
+                    // In a cluster, each such send has its own client already.
+                    if let Some(&first) = in_doubt.first()
+                        && self.service.is_served(id)
+                        && !self.world.is_cluster()
+                    {
+                        self.history.reassign_sends(&in_doubt, UNORDERED + first as u32);
+                    }
+                    for op in in_doubt {
                         self.history.push(now_us, Event::SendInfo { op });
                     }
                 }
