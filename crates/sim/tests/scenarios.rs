@@ -79,6 +79,11 @@ fn a_producer_without_idempotence_may_overtake_the_sends_of_its_abandoned_connec
 }
 
 #[test]
+fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
+    clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
+}
+
+#[test]
 fn a_fifo_queue_knows_a_retry_through_a_node_that_lags_behind_an_upgrade() {
     clean("sqs", 1_798_807_596_496..1_798_807_596_497, 1);
 }

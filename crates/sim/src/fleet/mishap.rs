@@ -145,7 +145,10 @@ impl Fleet {
             Kind::PowerOff => self.end(victim, Listener::Silent, until_us),
             Kind::Pause => node.paused_until_us = until_us,
             Kind::CutFromStore => around.bucket.cut_until(victim, until_us),
-            Kind::StoreAway => nodes.for_each(|node| around.bucket.cut_until(node, until_us)),
+            Kind::StoreAway => {
+                nodes.for_each(|node| around.bucket.cut_until(node, until_us));
+                self.store_away_until_us = until_us;
+            }
             Kind::CutFromPeer => around.links.cut_until(victim, peer, until_us),
             Kind::CutFromAllPeers => {
                 nodes.filter(|peer| *peer != victim).for_each(|peer| around.links.cut_until(victim, peer, until_us));

@@ -47,6 +47,8 @@ pub struct Fleet {
     pub spares_first_node: bool,
     /// A mishap other than a planned hand-over has struck.
     pub has_suffered: bool,
+    /// The end of the last outage in which no node could reach the bucket.
+    pub store_away_until_us: u64,
     has_grown: bool,
     troubled_until_us: u64,
 }
@@ -118,6 +120,7 @@ impl Fleet {
             backups,
             spares_first_node: false,
             has_suffered: false,
+            store_away_until_us: 0,
             has_grown: false,
             troubled_until_us: 0,
         }

@@ -575,8 +575,10 @@ impl Wired for Run<'_> {
         if state.not_before_us > now_us {
             return Ok(busy);
         }
+        // A broker cannot answer while it is paused, nor store a change while its bucket is away.
+        let store_away_until_us = self.world.fleet.as_ref().map_or(0, |fleet| fleet.store_away_until_us);
         if let Some(since) = state.line.waiting_since_us()
-            && since.max(self.world.paused_until_us()) + self.limit_us() <= now_us
+            && since.max(self.world.paused_until_us()).max(store_away_until_us) + self.limit_us() <= now_us
         {
             let open = state.line.first_pair().map(|context| format!("{context:?}")).unwrap_or_default();
             if state.link.is_some_and(|id| self.service.whole(id)) {
