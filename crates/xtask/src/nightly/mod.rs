@@ -152,6 +152,8 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         println!("    {}, {} s: {}", result.verdict(), result.seconds, result.last_line);
         result.skips.iter().for_each(|skip| println!("    {skip}"));
         failed_count += usize::from(!result.is_clean());
+        // Another part may have run beside this step, and has then saved results that must stay.
+        record = Record::parse(&workspace.read(record::FILE)?)?;
         record.0.insert(step.words.clone(), result);
         record.save(workspace, &listed_steps())?;
     }
