@@ -79,6 +79,11 @@ fn a_producer_without_idempotence_may_overtake_the_sends_of_its_abandoned_connec
 }
 
 #[test]
+fn a_declaration_may_overtake_the_waiting_deletion_of_another_connection() {
+    clean("queues", 1_798_873_725_355..1_798_873_725_356, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

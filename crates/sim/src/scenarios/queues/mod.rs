@@ -65,7 +65,9 @@ enum RequestKind {
     Declare {
         queue: u32,
     },
-    Delete,
+    Delete {
+        queue: u32,
+    },
     Purge,
     /// The records in `acked` are acknowledged atomically with the send.
     Send {
@@ -235,7 +237,7 @@ impl<'a> Run<'a> {
                 self.judge.removed(queue, self.next_request_id);
                 self.bound[queue as usize] = None;
                 let command = Command::DeleteQueue { name: name(queue), if_unused: false, if_empty: false };
-                self.ask(ADMIN, RequestKind::Delete, command);
+                self.ask(ADMIN, RequestKind::Delete { queue }, command);
             }
             Step::Purge { queue } => {
                 self.judge.purged(queue);
@@ -427,7 +429,11 @@ impl<'a> Run<'a> {
                 Ok(declared) => {
                     // The owner may have disconnected meanwhile, which deletes the queue.
                     let is_owned = self.options.queues[queue as usize].life == PlannedLifetime::Owned;
-                    if !is_owned || self.user(who).is_some() {
+                    // Another connection's earlier deletion may still wait, and then removes this queue.
+                    let mut earlier = self.asked.range(..request_id).map(|(_, pending)| &pending.what);
+                    let is_doomed =
+                        earlier.any(|what| matches!(what, RequestKind::Delete { queue: it } if *it == queue));
+                    if !is_doomed && (!is_owned || self.user(who).is_some()) {
                         let request_ids = (request_id.0, self.next_request_id - 1);
                         self.judge.declared(queue, who, declared.existed, request_ids, (at_us, now_us))?;
                     }
@@ -438,7 +444,7 @@ impl<'a> Run<'a> {
                 Err(error) if is_busy(&error) || error == QueueError::Locked => {}
                 Err(error) => return Err(format!("queue {queue} cannot be declared: {error:?}")),
             },
-            (RequestKind::Delete | RequestKind::Purge, Reply::Done(_))
+            (RequestKind::Delete { .. } | RequestKind::Purge, Reply::Done(_))
             | (RequestKind::Topic, Reply::Exchange(_) | Reply::Declared(_)) => {}
             (RequestKind::Bind { queue }, Reply::Done(outcome)) => {
                 if outcome.is_ok() {
