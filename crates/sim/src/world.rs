@@ -517,6 +517,9 @@ impl World {
     pub fn heal(&mut self) {
         self.audit.iter().for_each(|audit| audit.tiering.bucket.heal());
         self.fleet.iter().flat_map(|fleet| fleet.stores()).for_each(|store| store.heal());
+        if let Some(fleet) = &mut self.fleet {
+            fleet.store_away_until_us = fleet.store_away_until_us.min(self.clock.us());
+        }
         self.fleet_fuse = None;
         self.disk.heal();
         self.failing_sync = false;
