@@ -46,6 +46,14 @@ pub fn bucket_key(group: GroupId, chunk: ChunkId) -> String {
     format!("{}{chunk}", bucket_folder(group))
 }
 
+fn begin_command(key: &str) -> Command {
+    match names::parse(key) {
+        Some(Name::Blob(name)) => Command::BeginByOwner { shard: name.shard.0, epoch: (name.number >> 32) as u32 },
+        Some(Name::Wal { shard, epoch, .. }) => Command::BeginByOwner { shard: shard.0, epoch: epoch.0 },
+        Some(Name::Node(_) | Name::Claim { .. }) | None => Command::Begin,
+    }
+}
+
 impl Client {
     pub async fn execute(self: &Arc<Self>, request: Request) -> Outcome {
         match request {
@@ -80,7 +88,7 @@ impl Client {
         if is_inline {
             return self.change(Command::Put { key, mode, bytes: parts.concat().into() }).await;
         }
-        let Applied::Begun(upload) = self.write(Command::Begin).await? else { return Err(unexpected()) };
+        let Applied::Begun(upload) = self.write(begin_command(&key)).await? else { return Err(unexpected()) };
         if let Err(error) = self.write_part(upload, 0, parts).await {
             self.write(Command::Abort { upload }).await?;
             return Err(error);
@@ -95,7 +103,7 @@ impl Client {
     async fn upload(self: &Arc<Self>, key: String, step: UploadStep) -> Outcome {
         let number = |text: &String| text.parse().map_err(|_| StoreError::Refused(format!("{text:?} is no receipt")));
         match step {
-            UploadStep::Begin => self.change(Command::Begin).await,
+            UploadStep::Begin => self.change(begin_command(&key)).await,
             UploadStep::Part { upload, index, parts } => self.write_part(number(&upload)?, index, parts).await,
             UploadStep::Finish { upload, receipts } => {
                 let parts = receipts.iter().map(number).collect::<Result<_, _>>()?;

@@ -11,10 +11,13 @@
 use crate::raft::{Address, Coded, Entry, LogId, Membership, StoredMembership};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use model::{ShardEpoch, ShardId};
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
+use storage::bucket::names;
 
 /// A further upload closes the oldest one, whose writer starts again.
 const UPLOADS_MAX: usize = 4_096;
@@ -38,6 +41,9 @@ pub struct State {
     pub uploads: BTreeSet<UploadId>,
     /// The index of the last entry that may have changed [`State::files`].
     pub files_changed_at: u64,
+    /// The owners that write the uploads. A snapshot leaves them out, so no command's result may depend on them.
+    #[borsh(skip)]
+    pub writers: BTreeMap<UploadId, (ShardId, ShardEpoch)>,
 }
 
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
@@ -96,6 +102,11 @@ pub enum Command {
     SetPeers {
         from: BTreeSet<Address>,
         to: BTreeSet<Address>,
+    },
+    /// Like `Begin`, for an object that a shard's owner writes.
+    BeginByOwner {
+        shard: u32,
+        epoch: u32,
     },
 }
 
@@ -169,12 +180,9 @@ impl State {
         match command {
             Command::Put { key, mode, bytes } => return self.put(key, mode, Object::Inline { index, bytes }),
             Command::Delete { keys } => keys.iter().for_each(|key| drop(self.objects.remove(key))),
-            Command::Begin => {
-                if self.uploads.len() == UPLOADS_MAX {
-                    self.uploads.pop_first();
-                }
-                self.uploads.insert(index);
-                return Applied::Begun(index);
+            Command::Begin => return self.begin(index, None),
+            Command::BeginByOwner { shard, epoch } => {
+                return self.begin(index, Some((ShardId(shard), ShardEpoch(epoch))));
             }
             Command::Finish { key, mode, upload, parts } => {
                 if !self.uploads.remove(&upload) {
@@ -195,6 +203,24 @@ impl State {
             Command::SetPeers { to, .. } => self.peers = to,
         }
         Applied::Done
+    }
+
+    fn begin(&mut self, upload: UploadId, writer: Option<(ShardId, ShardEpoch)>) -> Applied {
+        if self.uploads.len() == UPLOADS_MAX {
+            self.uploads.pop_first();
+        }
+        self.uploads.insert(upload);
+        self.writers.retain(|upload, _| self.uploads.contains(upload));
+        self.writers.extend(writer.map(|writer| (upload, writer)));
+        Applied::Begun(upload)
+    }
+
+    /// True if a later epoch of the writer's shard is known to have been claimed since the upload began. An earlier
+    /// claim proves nothing, because a repair may write an object of a past epoch again.
+    pub fn is_writer_fenced(&self, upload: UploadId) -> bool {
+        let Some(&(shard, epoch)) = self.writers.get(&upload) else { return false };
+        let later = (Excluded(names::claim(shard, epoch)), Included(names::claim(shard, ShardEpoch(u32::MAX))));
+        self.objects.range(later).any(|(_, claim)| matches!(claim, Object::Inline { index, .. } if *index > upload))
     }
 
     fn put(&mut self, key: String, mode: PutMode, object: Object) -> Applied {
@@ -261,7 +287,7 @@ impl fmt::Display for Command {
         match self {
             Command::Put { key, .. } | Command::Finish { key, .. } => write!(f, "put {key}"),
             Command::Delete { keys } => write!(f, "delete {} keys", keys.len()),
-            Command::Begin => f.write_str("begin an upload"),
+            Command::Begin | Command::BeginByOwner { .. } => f.write_str("begin an upload"),
             Command::Abort { upload } => write!(f, "abort the upload {upload}"),
             Command::Offload { key, .. } => write!(f, "offload {key}"),
             Command::SetPeers { to, .. } => write!(f, "set the peers to {to:?}"),

@@ -252,3 +252,23 @@ fn a_follower_aborts_an_abandoned_upload_and_every_disk_frees_its_chunks() {
     until(|| !has_chunks());
     assert_eq!(send(part), Answer::Missing);
 }
+
+#[test]
+fn a_new_claim_aborts_the_uploads_of_the_former_owner_and_no_others() {
+    let cluster = Cluster::found(None);
+    let leader = cluster.wait_for_voters(&[0, 1, 2]);
+    let send = |key: &str, step| ask(&cluster.running[&leader], Request::Upload { key: key.to_owned(), step });
+    let begin = |key| {
+        let Answer::Receipt(upload) = send(key, UploadStep::Begin) else { panic!("the upload has not begun") };
+        (key, UploadStep::Part { upload, index: 0, parts: vec![data(1_000)] })
+    };
+    let is_open = |(key, part): &(&str, UploadStep)| send(key, part.clone()) != Answer::Missing;
+    cluster.put(leader, "0002/claim/00000002", &data(10));
+    // The present owner, another shard, and a repair of a past epoch. They are older, so their turn would come first.
+    let kept = ["0000/seg/00000002-00000001", "0001/seg/00000001-00000001", "0002/seg/00000001-00000001"].map(begin);
+    let fenced = [SEGMENT, "0000/ckpt/00000001-00000001", "0000/wal/00000001/0000000000000001"].map(begin);
+    assert!(fenced.iter().all(is_open));
+    cluster.put(leader, "0000/claim/00000002", &data(10));
+    until(|| !fenced.iter().any(is_open) && (0..3).all(|node| cluster.chunks(node).is_empty()));
+    assert!(kept.iter().all(is_open));
+}
