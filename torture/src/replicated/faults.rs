@@ -385,7 +385,10 @@ impl Injector<'_> {
 
     /// Cuts one node off until it lacks acknowledged records. Returns that node, and the victim's partner.
     fn let_one_lag(&mut self) -> Outcome<[u64; 2]> {
-        let [lagging, partner] = self.shuffled_others();
+        let mut others = self.shuffled_others();
+        // The cluster refuses to replace a healthy voter while another one is silent, so the one that leaves lags.
+        others.sort_by_key(|node| self.next_voters.as_ref().is_some_and(|voters| voters.contains(node)));
+        let [lagging, partner] = others;
         self.network.set_cuts(isolate(lagging))?;
         self.clients.wait_served(&[self.victim, partner])?;
         self.begin_change().map(|()| [lagging, partner])
