@@ -85,7 +85,7 @@ pub(super) async fn topic(call: Call) -> Response {
         "liteTopic": name,
         "subscriber": subscribers,
         "topicOffset": {"minOffset": min, "maxOffset": max, "lastUpdateTimestamp": last_ms.unwrap_or(0)},
-        "shardingToBroker": true,
+        "shardingToBroker": !call.is_deputy(&parent),
     }))
 }
 
@@ -110,11 +110,14 @@ pub(super) async fn group(call: Call) -> Response {
     let group = call.text("group")?;
     let only = call.get("liteTopic").filter(|name| !name.is_empty());
     broker.describe_group(group).await?;
-    // Unchecked: `describe_group` has asked about the group, and `is_shown` asks about each parent.
+    // Unchecked: `describe_group` has asked about the group, and `by_name` asks about each parent.
     let ledgers = broker.as_system().ledgers(Some(group), 0).await?;
     let catalog = broker.catalog();
-    let is_shown =
-        |(parent, name)| only.is_none_or(|only| only == name) && catalog.by_name(&broker.ctx, parent).is_some();
+    let mut parents: BTreeSet<_> = ledgers.iter().filter_map(|one| Some(lite::split(&one.source)?.0)).collect();
+    // mqadmin adds up the lag of all brokers in the parent's route.
+    let is_deputy = |parent| broker.topic(parent, Action::Describe).is_ok_and(|parent| call.is_deputy(&parent));
+    parents.retain(|parent| catalog.by_name(&broker.ctx, parent).is_some() && !is_deputy(*parent));
+    let is_shown = |(parent, name)| only.is_none_or(|only| only == name) && parents.contains(parent);
     let mut ledgers: Vec<&LedgerStats> =
         ledgers.iter().filter(|one| lite::split(&one.source).is_some_and(is_shown)).collect();
     let lag = |ledger: &LedgerStats| ledger.backlog + ledger.leased;
