@@ -533,6 +533,26 @@ fn an_operator_lists_and_aborts_a_transaction_whose_topic_is_gone() {
 }
 
 #[test]
+fn each_abort_from_outside_is_answered_only_once_another_shard_holds_the_marker() {
+    let requests: [fn(ProducerIdAndEpoch) -> Request; 4] = [
+        |_| Request::Abort(Target::Name("a".into())),
+        |producer| Request::Abort(Target::Producer(producer)),
+        |_| begin("a", None),
+        |producer| begin("a", Some(producer)),
+    ];
+    for (index, request) in requests.into_iter().enumerate() {
+        let mut system = system_with(2, ShardConfig::default(), None);
+        let mut client = Client::begin(&mut system, "a", true);
+        client.write(&mut system, 1, "x");
+        system.hold_messages = true;
+        system.submit(ShardId::META, 2, 7, Command::Transaction(Box::new(request(client.producer))));
+        assert_eq!(replies(&mut system), [], "request {index}");
+        system.hold_messages = false;
+        assert!(matches!(replies(&mut system)[..], [(7, Reply::Transaction(Ok(_)))]), "request {index}");
+    }
+}
+
+#[test]
 fn a_transaction_ends_on_a_full_disk() {
     let mut system = system_with(2, ShardConfig::default(), None);
     let mut client = Client::begin(&mut system, "a", true);

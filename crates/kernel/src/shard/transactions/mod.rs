@@ -257,19 +257,16 @@ impl TransactionOps<'_> {
             let key = self.log_metadata(&name, fresh(producer, None));
             self.journal().charge_pair(TRANSACTIONS, &key, &Account::of(ctx));
             self.journal().end_group();
-            return Ok(self.begun(producer, Vec::new()));
+            self.begun(producer);
+            return Ok(Done { producer, awaits: Vec::new() });
         };
-        // After a restart, we no longer know which shards the previous transaction touched. The reply therefore waits
-        // for every shard that has not yet confirmed its transaction transfers.
-        let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
-        // Nobody would confirm a marker that is held for a moving partition.
-        if awaits.contains(&self.journal().config().shard) {
+        if self.shards_without_marker().is_none() {
             return Err(TransactionError::Overloaded);
         }
         let previous = seen.map(|seen| (seen, Cause::InitProducer));
         let is_repeated = seen.is_some() && seen == metadata.previous.map(|(previous, _)| previous);
         if is_repeated && !matches!(metadata.status, Status::Ended(_)) {
-            return Ok(Done { producer: metadata.producer, awaits });
+            return self.after_markers(metadata.producer);
         }
         if !is_repeated && seen.is_some_and(|seen| seen != metadata.producer) {
             return Err(TransactionalIdError::Fenced.into());
@@ -280,16 +277,28 @@ impl TransactionOps<'_> {
             if metadata.previous != previous {
                 self.log_metadata(&name, fresh(metadata.producer, previous));
             }
-            return Ok(Done { producer: metadata.producer, awaits });
+            return self.after_markers(metadata.producer);
         }
         let (marked, producer) = self.bump_epoch(metadata.producer);
         self.decide(&name, &metadata, marked, Marker::Abort, fresh(producer, previous));
-        Ok(self.begun(producer, awaits))
+        self.begun(producer);
+        self.after_markers(producer)
     }
 
-    fn begun(&mut self, producer: ProducerIdAndEpoch, awaits: Vec<ShardId>) -> Done {
+    fn begun(&mut self, producer: ProducerIdAndEpoch) {
         self.transactions.live.insert(producer.id, Live { is_first_transaction: true, ..Live::default() });
-        Done { producer, awaits }
+    }
+
+    /// A reply that waits for every marker so far, including those that this request has just logged.
+    fn after_markers(&mut self, producer: ProducerIdAndEpoch) -> Result<Done, TransactionError> {
+        Ok(Done { producer, awaits: self.shards_without_marker().ok_or(TransactionError::Unconfirmed)? })
+    }
+
+    /// After a restart, we no longer know which shards a transaction touched, so these are all shards that have not yet
+    /// confirmed their transaction transfers. `None` if a marker is held for a moving partition: nobody confirms that.
+    fn shards_without_marker(&mut self) -> Option<Vec<ShardId>> {
+        let shards = self.journal().unconfirmed_siblings(Stage::Transaction);
+        (!shards.contains(&self.journal().config().shard)).then_some(shards)
     }
 
     fn new_identity(&mut self) -> ProducerIdAndEpoch {
@@ -595,14 +604,14 @@ impl TransactionOps<'_> {
                 (name, metadata)
             }
         };
-        let awaits = self.journal().unconfirmed_siblings(Stage::Transaction);
         match metadata.status {
             Status::Open => self.check_log_capacity(self.coordinators.journal.has_capacity_for_consumers())?,
-            Status::Ended(Marker::Abort) => return Ok(Done { producer: metadata.producer, awaits }),
+            Status::Ended(Marker::Abort) => return self.after_markers(metadata.producer),
             Status::Ended(Marker::Commit) | Status::Fresh => return Err(TransactionalIdError::NotOpen.into()),
         }
         ctx.audit(format_args!("transaction {}", name.name), "aborted");
-        Ok(Done { producer: self.conclude(&name, &metadata, Marker::Abort, true), awaits })
+        let producer = self.conclude(&name, &metadata, Marker::Abort, true);
+        self.after_markers(producer)
     }
 
     /// Ends the transactional id's transaction. Returns the identity for the next transaction.
