@@ -25,15 +25,18 @@ def by_role(broker):
 
 
 def rolling_restart(broker):
-    """A restart closes a connection with its code, and a session goes on at another node."""
+    """A restart closes only its own node's connections, with its code, and a session goes on at another node."""
     connected(broker.nodes[0], "reader", durable=True).subscribe("t")
     for number, node in enumerate(broker.nodes):
-        # The writer loses either its own node or the owner behind its node.
-        owner, other, _ = by_role(broker)
-        writer = connected(other if node is owner else node, "writer")
+        writer = connected(node, "writer")
+        # The vhost's owner restarts in one of the rounds, and a planned move keeps the other nodes' connections.
+        bystander = connected(broker.nodes[number - 1], f"bystander-{number}")
+        bystander.subscribe("t")
         cluster.restart(broker, node)
         equal(writer.driver.ask("ending"), SERVER_SHUTTING_DOWN, "the reason of the close")
         connected(node, "writer").publish("t", str(number))
+        bystander.expect("t", str(number))
+        bystander.disconnect()
     reader = connected(broker.nodes[1], "reader", durable=True)
     for number in range(len(broker.nodes)):
         reader.expect("t", str(number))
