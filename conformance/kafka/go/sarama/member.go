@@ -147,6 +147,9 @@ func (m *member) Seek(lines.PartitionOffset) error {
 
 func (m *member) Pause(place lines.PartitionOffset) error {
 	m.inner.Pause(map[string][]int32{place.Topic: {place.Partition}})
+	// Sarama only leaves the partition out of later fetches. A fetch that already waits at the broker still delivers,
+	// and Sarama has no event for its end.
+	time.Sleep(2 * m.client.Config().Consumer.MaxWaitTime)
 	return nil
 }
 
