@@ -124,10 +124,16 @@ class Broker(Served):
         super().__init__({**usual, **(settings or {})}, data_dir)
         place = [Broker.program, "serve", *arguments], self.data_dir, self.log_path
         self.nodes = list(cluster.nodes(*place)) if cluster.IS_ON else [Node(*place, environment)]
+        for node in self.nodes:
+            node.settings = self.node_settings()
         self.turns = itertools.cycle(self.nodes)
         self.start()
         # A suite abandons a broker of which one node has died.
         atexit.register(self.kill)
+
+    def node_settings(self):
+        """The settings of which each node needs its own values."""
+        return {}
 
     def start(self, settings=None):
         """Starts the broker, reusing the previous ports after a restart so that clients can reconnect."""

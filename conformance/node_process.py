@@ -19,6 +19,8 @@ class Node:
     def __init__(self, command, data_dir, log_path, environment=None):
         self.command, self.data_dir, self.log_path = command, data_dir, log_path
         self.environment = environment or {}
+        # This node's own settings, which those of a launch override.
+        self.settings = {}
         self.process = self.pipe = None
         # The ready line of the last start.
         self.ready = None
@@ -41,6 +43,7 @@ class Node:
             self.reservations.pop().close()
 
     def launch(self, settings):
+        settings = {**self.settings, **settings}
         read_end, write_end = os.pipe()
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("POLYLOG_", "AWS_"))}
         # Beside a fixed HTTP port, every node would otherwise want the usual port of SQL.

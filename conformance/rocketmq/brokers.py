@@ -29,13 +29,17 @@ class Polylog(Broker):
 
     def __init__(self, settings=None, admin=None):
         quick_checks = {"rocketmq.transaction_timeout_ms": "1s", "rocketmq.transaction_check_ms": "1s"}
-        super().__init__({**quick_checks, **({} if cluster.IS_ON else usual_ports()), **(settings or {})})
+        super().__init__({**quick_checks, **(settings or {})})
         self.admin = admin
         if admin:
             with Wire(self.address) as wire:
                 wire.call(AUTH_CREATE_USER, {"username": admin[0]}, {"password": admin[1], "userType": "Super"})
             self.kill()
             self.start({"auth.require_login": "true"})
+
+    def node_settings(self):
+        """Old clients subtract 2 from the port of each node."""
+        return usual_ports()
 
     @property
     def address_list(self):
