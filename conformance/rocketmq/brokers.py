@@ -7,6 +7,7 @@ With `admin`, a pair of name and secret, a broker demands signatures and has tha
 """
 
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -21,6 +22,8 @@ from wire import AUTH_CREATE_USER, Wire
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]
 ADMIN = ("admin", "admin-secret")
 READY_S_MAX = 180
+# The nodes of a cluster choose their ports before any of them binds one, so the choices must not overlap.
+PORTS = itertools.cycle(random.sample(range(20_000, 30_000, 4), 2_500))
 
 
 class Polylog(Broker):
@@ -170,7 +173,7 @@ def accepts(address):
 
 def usual_ports():
     """Two free ports with the distance of 9876 and 9874. They lie below the range from which the system picks."""
-    for port in random.sample(range(20_000, 30_000), 100):
+    for port in itertools.islice(PORTS, 100):
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
             socket.create_server(("127.0.0.1", port - 2)).close()
             return {"rocketmq.bind": f"127.0.0.1:{port}", "rocketmq.vip_bind": f"127.0.0.1:{port - 2}"}
