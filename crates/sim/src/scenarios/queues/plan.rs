@@ -121,6 +121,13 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     around.settings.volatile_bytes_max = 16 << 10;
     // With the default threshold, hardly any batch would count as large.
     around.settings.lent_batch_bytes_min = rng.pick(&[64, 64 << 10]);
+    // The WAL lends only slots that large batches fill. So the runs for which the kernel scenario has chosen small
+    // slots and large records keep those records, unless their threshold rules lending out.
+    if u64::from(around.payload_bytes_min) >= around.settings.lent_batch_bytes_min {
+        around.records_bits = 0;
+    } else {
+        around.payload_bytes_min = 0;
+    }
     around.settings.shared_bytes_min = Rng::of(seed, 7).pick(&[1, 300, 2_000]);
     let kind = |rng: &mut Rng| Kind {
         life: rng.pick(&[
@@ -157,19 +164,20 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     if let Some(fault) = around.odds.fault(rng) {
         return Step::Fault(fault);
     }
+    let payload_bytes = |rng: &mut Rng| around.payload_bytes_min + rng.magnitude(around.payload_bits) as u32;
     match rng.below(100) {
         0..7 => Step::Write {
             producer,
             queue,
             records: 1 + rng.magnitude(around.records_bits) as u32,
-            bytes: rng.magnitude(around.payload_bits) as u32,
+            bytes: payload_bytes(rng),
         },
         7..36 => Step::Send {
             producer,
             queue,
             also: rng.percent(15).then(|| rng.below(options.queues.len() as u64) as u32),
             records: 1 + rng.magnitude(around.records_bits) as u32,
-            bytes: rng.magnitude(around.payload_bits) as u32,
+            bytes: payload_bytes(rng),
         },
         36..44 => Step::Consume {
             connection,
@@ -195,7 +203,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
                 SettleAction::Reject,
             ]),
         },
-        78..80 => Step::Commit { connection, queue, bytes: rng.magnitude(around.payload_bits) as u32 },
+        78..80 => Step::Commit { connection, queue, bytes: payload_bytes(rng) },
         80..82 => Step::Leave { connection },
         82..84 => Step::Checkpoint,
         84..85 if around.trims => Step::Purge { queue },
