@@ -169,6 +169,8 @@ pub fn torture(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     let broker = match arguments.first().map(String::as_str) {
         Some("table") => Some(broker(workspace)),
         _ if is_cluster_soak(arguments) => Some(sql::broker(workspace, Profile::Release)?),
+        // The checked broker has the planted bugs too, and the full test run shows that it is fast enough for this rig.
+        Some("replicated") if is_planted => Some(checked::broker(workspace)?),
         _ if is_planted => planted_broker(workspace)?,
         _ => clean_broker(workspace)?,
     };

@@ -78,7 +78,7 @@ fn steps() -> Vec<Step> {
         more(25, "torture bucket --unrecorded", "--percent", 40),
         step(50, "torture replicated"),
         step(10, "torture replicated --moves --only restart,kill,pause,cut,power-cut --variant leader"),
-        // Most of this time builds the broker with planted bugs.
+        // Most of this time builds the checked broker, unless `test --full` has run.
         step(40, "torture replicated --only cut --variant leader --planted ack-before-durable"),
         step(5, "torture replicated --only power-cut --variant leader --planted sync-left-out"),
         step(15, "torture flood"),
