@@ -201,9 +201,16 @@ impl Drop for Bystanders {
 pub fn ask(listeners: &Listeners, wire: Wire, texts: &[&str], time_max: Duration) -> io::Result<Client> {
     let user = user_of(wire);
     let until = Instant::now() + time_max;
-    let mut client = Client::log_in(listeners, wire, Ipv4Addr::LOCALHOST, &user, until)?;
+    let log_in = || Client::log_in(listeners, wire, Ipv4Addr::LOCALHOST, &user, until);
+    let mut client = log_in()?;
+    let mut is_closed = false;
     for text in texts {
-        client.call(&Template::new(wire, text).request(Some(&user), Size::Largest, 0), until)?.served()?;
+        // A full HTTP listener answers with `Connection: close`, after which every HTTP client connects again.
+        if is_closed {
+            client = log_in()?;
+        }
+        let answer = client.call(&Template::new(wire, text).request(Some(&user), Size::Largest, 0), until)?;
+        is_closed = answer.served()?.closes_connection();
     }
     Ok(client)
 }
@@ -267,7 +274,7 @@ impl Bystander {
                 self.board.complain(self.wire, "lost its connection", error);
             }
         })?;
-        self.lasting = Some(client);
+        self.lasting = (!answer.closes_connection()).then_some(client);
         answer.served().map(drop)
     }
 

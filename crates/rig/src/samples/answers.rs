@@ -84,6 +84,12 @@ impl Answer {
         if self.is_served() { Ok(self) } else { Err(io::Error::other(format!("refused: {self}"))) }
     }
 
+    /// Whether an HTTP server has announced that it closes the connection after this answer.
+    pub fn closes_connection(&self) -> bool {
+        let head_bytes = || find(&self.bytes, b"\r\n\r\n").unwrap_or(0);
+        self.wire == Wire::Http && find(&self.bytes[..head_bytes()], b"\r\nconnection: close").is_some()
+    }
+
     /// The id in the answer to a Remoting send.
     pub(super) fn message_id(&self) -> Option<String> {
         self.remoting_header()["extFields"]["msgId"].as_str().map(str::to_owned)
