@@ -327,9 +327,13 @@ impl<S: Session> Driver<S> {
         if self.fetches.has_command() {
             return self.fetches.poll_command(self.session.ctx());
         }
-        let mut admitted = self.meter.poll_deferred(now.mono_us).map(|waited| self.with_present_rights(waited));
-        while admitted.is_none() {
-            let Some(submission) = self.session.poll_command() else {
+        if let Some(waited) = self.meter.poll_deferred(now.mono_us) {
+            return Some(self.with_present_rights(waited));
+        }
+        loop {
+            // Each move of a command copies some 300 bytes, so the usual path only borrows the command.
+            let polled = self.session.poll_command();
+            let Some(submission) = &polled else {
                 if self.deadlines.is_some() {
                     return self.poll_line(now);
                 }
@@ -337,16 +341,20 @@ impl<S: Session> Driver<S> {
                 return if self.meter.held_bytes().is_none() { self.flow.poll_command(&self.session) } else { None };
             };
             if self.deadlines.is_some() || self.meets_brake() {
-                self.deadlines.get_or_insert_default().push(now.mono_us, submission);
+                self.deadlines.get_or_insert_default().push(now.mono_us, polled?);
                 return self.poll_line(now);
             }
             if self.meter.identify(&submission.ctx) {
                 self.select_quotas(now, &self.node.catalog.load());
             }
             let message_bytes = |input: &[u8]| self.session.message_bytes(input);
-            admitted = self.meter.admit(now.mono_us, &self.node.usage, submission, message_bytes);
+            let Some(cost) = self.meter.track_command(now.mono_us, &self.node.usage, submission, message_bytes) else {
+                return polled;
+            };
+            if let Some(admitted) = self.meter.admit_limited(now.mono_us, cost, polled?) {
+                return Some(admitted);
+            }
         }
-        admitted
     }
 
     /// True if a quota, the fair share or the cluster's window may delay publishes, and topics may have waits.
@@ -454,6 +462,7 @@ impl<S: Session> Driver<S> {
     }
 
     /// Puts a command into its shard's mailbox. [`Driver::flush`] runs the command.
+    #[inline(always)]
     pub fn submit(&mut self, submission: Submission) {
         let Submission { ctx, request_id, command, .. } = &submission;
         self.counts.track_command(&self.metrics, &self.node.clock, ctx, *request_id, command);
@@ -468,7 +477,7 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn post_paced(&mut self, submission: Submission) {
         if let Some(first) = self.flow.before(&submission) {
             self.post(first);

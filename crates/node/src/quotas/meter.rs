@@ -193,6 +193,22 @@ impl Meter {
         submission: Submission,
         message_bytes: impl FnOnce(&[u8]) -> usize,
     ) -> Option<Submission> {
+        match self.track_command(now_us, usage, &submission, message_bytes) {
+            None => Some(submission),
+            Some(cost) => self.admit_limited(now_us, cost, submission),
+        }
+    }
+
+    /// The first half of [`Meter::admit`]: counts a publish towards the user's fair share.
+    ///
+    /// Returns `None` if the command may go at once, and otherwise the cost for [`Meter::admit_limited`].
+    pub fn track_command(
+        &mut self,
+        now_us: u64,
+        usage: &Usage,
+        submission: &Submission,
+        message_bytes: impl FnOnce(&[u8]) -> usize,
+    ) -> Option<Cost> {
         let cost = Cost::of(&submission.ctx, &submission.command, message_bytes);
         if let (Cost::Bytes(bytes), Some((user, _))) = (cost, &self.identity) {
             let is_new = self.publisher.is_new();
@@ -202,13 +218,11 @@ impl Meter {
             }
             self.pause_input(now_us, paid_at_us, None);
         }
-        if self.limited.is_none() && self.held.is_none() {
-            return Some(submission);
-        }
-        self.admit_limited(now_us, cost, submission)
+        (self.limited.is_some() || self.held.is_some()).then_some(cost)
     }
 
-    fn admit_limited(&mut self, now_us: u64, cost: Cost, submission: Submission) -> Option<Submission> {
+    /// The second half of [`Meter::admit`]: charges the quotas, and keeps a command that must wait.
+    pub fn admit_limited(&mut self, now_us: u64, cost: Cost, submission: Submission) -> Option<Submission> {
         // The end of the step charges these two rates.
         self.take_turn(now_us, Measure::Requests, 0.0);
         self.take_turn(now_us, Measure::BusyPercent, 0.0);
