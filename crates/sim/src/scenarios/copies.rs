@@ -121,7 +121,7 @@ fn draw(rng: &mut Rng, options: &Options) -> Step {
     match rng.below(100) {
         0..70 => {
             let index = rng.below(6) as usize;
-            let bytes = rng.magnitude(options.sites.around.payload_bits) as usize;
+            let bytes = options.sites.around.payload_bytes(rng) as usize;
             let writer = rng.pick(&[Writer::Head, Writer::Head, Writer::Head, Writer::Compressing, Writer::Forger]);
             Step::Publish { site, index, count, bytes, writer }
         }

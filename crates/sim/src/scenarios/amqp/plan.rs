@@ -104,7 +104,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             producer: rng.below(u64::from(options.producers)) as u32,
             queue: rng.below(options.ways.len() as u64) as u32,
             count: 1 + rng.magnitude(storage.records_bits) as u32,
-            bytes: rng.magnitude(storage.payload_bits) as u32,
+            bytes: storage.payload_bytes(rng),
         },
         _ => Step::Fault(FaultStep::Quiet { ms: rng.magnitude(9) }),
     }

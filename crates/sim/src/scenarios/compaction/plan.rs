@@ -152,7 +152,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
                 topic,
                 partition,
                 records,
-                bytes: rng.magnitude(around.payload_bits) as u32,
+                bytes: around.payload_bytes(rng),
                 salt: rng.bits(),
                 compression: if rng.percent(options.compressed_percent) { 1 + rng.below(4) as u8 } else { 0 },
                 bare: rng.percent(3).then(|| rng.below(u64::from(records)) as u32),

@@ -105,7 +105,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             key: rng.below(4) as u8,
             colour: rng.pick(&[Colour::Red, Colour::Red, Colour::Blue, Colour::Grey]),
             count: rng.pick(&[1, 1, 2, 5]),
-            bytes: rng.magnitude(options.around.payload_bits) as usize,
+            bytes: options.around.payload_bytes(rng) as usize,
         },
         50..52 => Step::StartCircle { has_webhook: rng.percent(50) },
         52..56 => Step::Pause { which },

@@ -106,7 +106,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             topic: rng.below(u64::from(options.topics)) as u32,
             partition: rng.below(u64::from(options.partitions)) as u32,
             records: 1 + rng.magnitude(storage.records_bits) as u32,
-            bytes: rng.magnitude(storage.payload_bits) as u32,
+            bytes: storage.payload_bytes(rng),
         },
         85..90 => Step::Garbage {
             how: rng.pick(&[Garbage::Lie, Garbage::Flips, Garbage::Flips, Garbage::Truncated, Garbage::Noise]),

@@ -39,6 +39,14 @@ pub struct Options {
     pub written_percent: u64,
 }
 
+impl Options {
+    /// Draws the size of a record. A scenario that ignores `payload_bytes_min` hardly ever fills a slot with one
+    /// batch, and so seldom meets a lent slot.
+    pub fn payload_bytes(&self, rng: &mut Rng) -> u32 {
+        self.payload_bytes_min + rng.magnitude(self.payload_bits) as u32
+    }
+}
+
 /// One operation of the plan.
 pub type Planned = drive::Planned<Step>;
 
@@ -262,7 +270,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             topic,
             partition,
             records: 1 + rng.magnitude(options.records_bits) as u32,
-            bytes: options.payload_bytes_min + rng.magnitude(options.payload_bits) as u32,
+            bytes: options.payload_bytes(rng),
         },
         48..52 => Step::Repeat { producer, topic, partition },
         52..53 if options.floods => Step::Flood { producer, topic, partition },

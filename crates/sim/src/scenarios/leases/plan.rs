@@ -100,7 +100,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             partition,
             key: rng.below(4) as u8,
             records: rng.within(1..4),
-            bytes: rng.magnitude(options.around.payload_bits) as usize,
+            bytes: options.around.payload_bytes(rng) as usize,
         },
         25..55 => Step::Poll(Poll {
             group: rng.below(GROUPS as u64) as usize,

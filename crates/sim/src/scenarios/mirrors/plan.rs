@@ -163,7 +163,7 @@ fn work(rng: &mut Rng, options: &Options) -> Work {
     let count = rng.pick(&[1, 1, 2, 5]);
     match rng.below(100) {
         0..6 => Work::Copy,
-        6..18 => Work::Publish { index, count, bytes: rng.magnitude(options.sites.around.payload_bits) as usize },
+        6..18 => Work::Publish { index, count, bytes: options.sites.around.payload_bytes(rng) as usize },
         18..24 => Work::Insist { index },
         24..36 => Work::Commit,
         36..43 => {

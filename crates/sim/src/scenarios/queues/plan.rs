@@ -164,20 +164,19 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
     if let Some(fault) = around.odds.fault(rng) {
         return Step::Fault(fault);
     }
-    let payload_bytes = |rng: &mut Rng| around.payload_bytes_min + rng.magnitude(around.payload_bits) as u32;
     match rng.below(100) {
         0..7 => Step::Write {
             producer,
             queue,
             records: 1 + rng.magnitude(around.records_bits) as u32,
-            bytes: payload_bytes(rng),
+            bytes: around.payload_bytes(rng),
         },
         7..36 => Step::Send {
             producer,
             queue,
             also: rng.percent(15).then(|| rng.below(options.queues.len() as u64) as u32),
             records: 1 + rng.magnitude(around.records_bits) as u32,
-            bytes: payload_bytes(rng),
+            bytes: around.payload_bytes(rng),
         },
         36..44 => Step::Consume {
             connection,
@@ -203,7 +202,7 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
                 SettleAction::Reject,
             ]),
         },
-        78..80 => Step::Commit { connection, queue, bytes: payload_bytes(rng) },
+        78..80 => Step::Commit { connection, queue, bytes: around.payload_bytes(rng) },
         80..82 => Step::Leave { connection },
         82..84 => Step::Checkpoint,
         84..85 if around.trims => Step::Purge { queue },
