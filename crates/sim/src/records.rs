@@ -21,6 +21,14 @@ pub fn batch(first: u64, count: u32, bytes: usize, timestamp_ms: i64, step_ms: i
     batch::build(&records, numbering)
 }
 
+/// A [`batch`] whose records are one millisecond apart, and whose last record has the time `wall_ms`.
+///
+/// The simulated clock can step back by exactly the hour that Kafka's `message.timestamp.after.max.ms` allows. The
+/// broker would then rightly refuse a record that was ahead of the clock already.
+pub fn batch_ending_at(first: u64, count: u32, bytes: usize, wall_ms: u64, numbering: Numbering) -> Batch {
+    batch(first, count, bytes, wall_ms as i64 + 1 - i64::from(count), 1, numbering)
+}
+
 /// Visits the offset, value and timestamp of each record. A damaged record or batch yields [`NOT_A_VALUE`].
 pub fn walk(bytes: &Bytes, mut each: impl FnMut(u64, u64, i64)) {
     let mut rest = bytes.clone();

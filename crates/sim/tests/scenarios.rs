@@ -79,6 +79,11 @@ fn a_producer_without_idempotence_may_overtake_the_sends_of_its_abandoned_connec
 }
 
 #[test]
+fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
+    clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
+}
+
+#[test]
 fn a_declaration_may_overtake_the_waiting_deletion_of_another_connection() {
     clean("queues", 1_798_873_725_355..1_798_873_725_356, 1);
 }

@@ -209,7 +209,7 @@ impl Run<'_> {
                 let Some(version) = self.version::<ProduceRequest>(client, 3, 12) else { return Ok(true) };
                 let now = self.world.clock.now();
                 let first = value::first_of_client(client as u32);
-                let batch = records::batch(first, records, bytes, now.wall_ms as i64, 1, Numbering::NONE);
+                let batch = records::batch_ending_at(first, records, bytes, now.wall_ms, Numbering::NONE);
                 let data = PartitionProduceData::default().with_index(key.1).with_records(Some(batch.bytes().clone()));
                 let topic = TopicProduceData::default().with_name(name_of(key.0)).with_partition_data(vec![data]);
                 let request = ProduceRequest::default()

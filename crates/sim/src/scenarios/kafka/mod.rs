@@ -330,7 +330,7 @@ impl<'a> Run<'a> {
             _ => Numbering::NONE,
         };
         outbox.next_sequence = sequence_plus(outbox.next_sequence, records as i32);
-        let batch = records::batch(first, records, bytes, now.wall_ms as i64, 1, numbering);
+        let batch = records::batch_ending_at(first, records, bytes, now.wall_ms, numbering);
         let state = &mut self.clients[client];
         let batch = match state.rng.percent(self.options.compressed_percent) {
             true => compressed(&batch, state.rng.pick(&COMPRESSIONS)).expect("the batch compresses"),
