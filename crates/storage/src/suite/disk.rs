@@ -266,6 +266,14 @@ impl Store {
                 let covered = file.unsynced.partition_point(|(number, ..)| *number < write_count);
                 for (_, at, written) in file.unsynced.drain(..covered) {
                     put(&mut file.synced, at as usize, &written);
+                    // An earlier, failed write cannot reach the device after this write.
+                    for (_, failed_at, failed) in &mut file.forgotten {
+                        let start = at.max(*failed_at) as usize;
+                        let end = (at as usize + written.len()).min(*failed_at as usize + failed.len());
+                        if start < end {
+                            put(failed, start - *failed_at as usize, &file.synced[start..end]);
+                        }
+                    }
                 }
                 Ok(DiskDone::Done)
             }
