@@ -89,6 +89,11 @@ fn a_declaration_may_overtake_the_waiting_deletion_of_another_connection() {
 }
 
 #[test]
+fn a_replaced_mqtt_connection_behind_a_half_open_link_closes_in_the_end() {
+    clean("cluster", 1_798_918_635_255..1_798_918_635_256, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

@@ -247,6 +247,11 @@ impl Fleet {
         self.around.sightings
     }
 
+    /// Whether some node has yet to notice the loss of a link.
+    pub fn has_half_open_link(&self) -> bool {
+        self.nodes().any(|node| node.has_half_open_link(&self.around))
+    }
+
     /// Names a reason why a shard may still move, or why a command may still fail.
     pub fn find_unrest(&self) -> Option<&'static str> {
         if self.find_outage().is_some() || self.around.options.layout != Layout::Cluster {

@@ -121,6 +121,11 @@ impl Node {
         current.count() + 1 == around.options.clock_percents.len()
     }
 
+    /// Whether this node still believes in a link that has broken.
+    pub fn has_half_open_link(&self, around: &Surroundings) -> bool {
+        self.links.iter().any(|(peer, link)| !around.links.is_current(self.seat.node, *peer, *link))
+    }
+
     /// Gives an input to the membership machine, if the process is a member.
     pub fn tell<T>(&mut self, input: impl FnOnce(&mut Members, u64) -> T) -> Option<T> {
         let Role::Member(members) = &mut self.role else { return None };

@@ -253,9 +253,7 @@ impl Device {
         if terms.will_delay_s == 0 {
             self.set_will_obligation(scene, Obligation::Deliver);
         }
-        if let Some(replaced) = &self.replaced {
-            scene.service.send(&scene.world, replaced.link, mqtt::ack(AckKind::Pubrel, PROBE_ID).into());
-        }
+        self.probe_replaced(scene);
         let mut packets: Vec<u8> = self.flights.iter_mut().flat_map(|flight| flight.next_try(&terms)).collect();
         if !self.is_subscribed {
             let filters = [("all/#", qos), ("$share/workers/jobs/+", Qos::ExactlyOnce)];
@@ -263,6 +261,21 @@ impl Device {
         }
         self.send(scene, packets);
         Ok(())
+    }
+
+    /// Once the successor has its CONNACK, the replaced connection must not answer. But no word of the take-over
+    /// reaches a node behind a half-open link. Such a connection gets the unfinished publishes again instead, as if
+    /// they had been delayed, and the judge notices if a QoS 2 message then arrives twice. `check_idle` demands the
+    /// close in both cases.
+    fn probe_replaced(&mut self, scene: &mut Scene) {
+        let Some(replaced) = &self.replaced else { return };
+        let packets = match scene.world.fleet.as_ref().is_some_and(|fleet| fleet.has_half_open_link()) {
+            true => self.flights.iter_mut().flat_map(|flight| flight.next_try(&self.profile.terms)).collect(),
+            false => mqtt::ack(AckKind::Pubrel, PROBE_ID),
+        };
+        if !packets.is_empty() {
+            scene.service.send(&scene.world, replaced.link, packets.into());
+        }
     }
 
     fn cancel_wills(&mut self, scene: &mut Scene) {
