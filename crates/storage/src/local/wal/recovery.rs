@@ -13,11 +13,12 @@
 
 use super::frame::{self, FrameKind, Life, PAGE};
 use super::preparation::ExistingFile;
-use super::scan::{WalScan, WalScanRequest, corrupt, scan};
+use super::scan::{UnprovenPage, WalScan, WalScanRequest, corrupt, scan};
 use super::slot::SlotPage;
 use super::writer::FrameWriter;
 use super::{LocalWal, Slot, Usage, WalOpenError, WalOptions};
 use crate::disk::{DirName, Disk, DiskOp, run};
+use bytes::Bytes;
 use model::planted::{Bug, planted};
 use model::storage::WalOpened;
 use model::{Lsn, ShardEpoch};
@@ -105,6 +106,11 @@ impl<D: Disk> LocalWal<D> {
         for slot in 0..wal.slots.len() as u32 {
             wal.track_usage(slot);
         }
+        // The fresh slot may overwrite a slot that is free only because of this page. A power loss could then take
+        // both, and acknowledged frames with them. A sync alone is not enough: a failed sync leaves the page clean.
+        if let Some(UnprovenPage { slot, at, bytes }) = &found.unproven_page {
+            wal.write_and_sync(*slot, *at, vec![bytes.clone()])?;
+        }
         wal.begin_life(&found)?;
         let copied_forward = found.end.0.saturating_sub(in_place(&found).0.max(from.0 - 1));
         let opened = WalOpened {
@@ -138,14 +144,14 @@ impl<D: Disk> LocalWal<D> {
         for frame in copies {
             self.put_frame(&mut writer, FrameKind::Data, frame.lsn, frame.body.clone());
         }
-        self.write_and_sync(slot, 0, writer)?;
+        self.write_and_sync(slot, 0, writer.finish())?;
         (self.durable, self.anchor) = (found.end, slot);
         self.marked = Lsn(first.0 - 1);
         if !copies.is_empty() {
             let mut writer = FrameWriter::default();
             let at = self.write_at;
-            self.put_frame(&mut writer, FrameKind::Proof, found.end, bytes::Bytes::new());
-            self.write_and_sync(slot, at, writer)?;
+            self.put_frame(&mut writer, FrameKind::Proof, found.end, Bytes::new());
+            self.write_and_sync(slot, at, writer.finish())?;
             self.marked = found.end;
         }
         // The old slots no longer need to keep the copied frames.
@@ -188,9 +194,9 @@ impl<D: Disk> LocalWal<D> {
         Ok(preparation.slot())
     }
 
-    fn write_and_sync(&mut self, slot: u32, at: u64, writer: FrameWriter) -> Result<(), WalOpenError> {
+    fn write_and_sync(&mut self, slot: u32, at: u64, parts: Vec<Bytes>) -> Result<(), WalOpenError> {
         let file = self.slot_file(slot);
-        run(&mut self.disk, DiskOp::WriteAt { file, at, parts: writer.finish() })
+        run(&mut self.disk, DiskOp::WriteAt { file, at, parts })
             .and_then(|_| run(&mut self.disk, DiskOp::Sync { file }))
             .map_err(|error| WalOpenError::Storage(error.on(file)))?;
         Ok(())
@@ -217,7 +223,9 @@ fn usages(found: &WalScan, options: &WalOptions) -> Vec<Slot> {
             let usage = match (&slot.page, slot.holds) {
                 _ if options.lent.contains(&slot.slot) => Usage::Lent { last: None },
                 (_, Some((_, last))) => Usage::Held { last },
-                // The newest slot proves where the WAL ends, so keep it until a newer slot is durable.
+                // Until a newer slot is durable, the anchor proves where the WAL ends, and the youngest slot which
+                // epoch it has reached. They differ after an interrupted open.
+                _ if found.anchor == Some(slot.slot) => Usage::Held { last: found.end },
                 (page, None) if Some(life(page)) == youngest => Usage::Held { last: found.end },
                 (page @ Some(SlotPage::Header(..)), None) if found.seen_from.is_some() && life(page) != Life::NONE => {
                     Usage::Held { last: found.end }

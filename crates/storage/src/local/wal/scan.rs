@@ -6,10 +6,11 @@
 //!
 //! - Slots are ordered by life. A slot holds the frames from its base up to the next newer slot's base; its later
 //!   frames are superseded.
-//! - A slot of copies counts only once the copies are known to be synced: a frame or a newer slot follows them. Their
-//!   own marks describe only the old locations, which a counted slot frees.
-//! - A power loss after a failed open can erase that evidence when the old locations are already reused. If the WAL is
-//!   otherwise incomplete, unproven copies therefore count, and are copied again before any slot is freed.
+//! - A slot of copies counts only once the copies are known to be synced: a proof follows them. Their own marks
+//!   describe only the old locations, which a counted slot frees. A newer slot proves nothing about them, because it
+//!   may continue the originals.
+//! - That proof can rot when the old locations are already reused, and versions before 0.3.0 could lose it. If the WAL
+//!   is otherwise incomplete, unproven copies therefore count, and are copied again before any slot is freed.
 //! - A frame continues the WAL if it directly follows its predecessor in the same life, repeats that checksum, and has
 //!   the next number.
 //! - A frame is proven durable by a valid frame's durable mark, by a valid slot header's base, or by the checkpoint.
@@ -59,6 +60,18 @@ pub struct WalScan {
     pub seen_from: Option<Lsn>,
     pub epoch_max: ShardEpoch,
     pub torn_at: Option<(FileName, u64)>,
+    /// The newest slot that counts. It shows where the WAL ends, even if it holds no needed frame.
+    pub(super) anchor: Option<u32>,
+    pub(super) unproven_page: Option<UnprovenPage>,
+}
+
+/// A header or a proof that makes older slots free, but that nothing proves durable. After a kill or a failed sync, it
+/// may exist only in the page cache.
+#[derive(Debug)]
+pub(super) struct UnprovenPage {
+    pub slot: u32,
+    pub at: u64,
+    pub bytes: Bytes,
 }
 
 impl WalScan {
@@ -71,7 +84,8 @@ impl WalScan {
         // The youngest slot proves where the WAL ends.
         let youngest = self.slots.iter().map(life).max();
         let is_old = move |life: Life| life != Life::NONE && life.epoch <= epoch && Some(life) != youngest;
-        self.slots.iter().filter(move |found| found.holds.is_none() && is_old(life(found))).map(|found| found.slot)
+        let unneeded = self.slots.iter().filter(|found| found.holds.is_none() && Some(found.slot) != self.anchor);
+        unneeded.filter(move |found| is_old(life(found))).map(|found| found.slot)
     }
 }
 
@@ -127,6 +141,7 @@ struct Read {
     items: Vec<ScannedFrame>,
     /// Set if a torn frame of this life starts where the valid frames end.
     begun_at: Option<u64>,
+    unproven_page: Option<UnprovenPage>,
     /// For a planted bug only: stale bodies after the last frame.
     stale: Vec<Bytes>,
 }
@@ -150,8 +165,8 @@ impl Read {
     }
 
     /// Classifies the copies that the header announces. Copies below `from` no longer matter and count as synced.
-    /// Others are synced if a later frame follows them, or if `younger_base`, the highest newer base, is beyond them.
-    fn copies(&self, younger_base: Lsn, from: u64) -> Copies {
+    /// Others are synced if a later frame follows them.
+    fn copies(&self, from: u64) -> Copies {
         let Some((header, _)) = self.header else { return Copies::Missing };
         if header.copies_through.0 < from {
             return Copies::Synced;
@@ -159,9 +174,19 @@ impl Read {
         let run = &self.items[..self.run()];
         match run.iter().position(|item| item.is_data() && item.lsn() >= header.copies_through) {
             None => Copies::Missing,
-            Some(last) if last + 1 < run.len() || younger_base > header.copies_through => Copies::Synced,
+            Some(last) if last + 1 < run.len() => Copies::Synced,
             Some(_) => Copies::Seen,
         }
+    }
+
+    /// The position of the page that makes this slot count, unless a later frame proves that page durable. It is the
+    /// proof behind the copies, or the header of a slot without copies.
+    fn unproven_page_at(&self) -> Option<u64> {
+        let (header, _) = self.header?;
+        if header.copies_through < header.base {
+            return (mark(&self.items) < header.base).then_some(0);
+        }
+        self.items.last().filter(|last| !last.is_data() && last.lsn() == header.copies_through).map(|last| last.at)
     }
 
     /// The expected position of frame `lsn`.
@@ -214,7 +239,10 @@ fn scan_slots(
         let holds = &mut slots[found.slot as usize].holds;
         *holds = Some((holds.map_or(found.lsn, |(first, _)| first), found.lsn));
     }
-    Ok(WalScan { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at })
+    let newest = evidence.covers.pop().map(|(read, _)| read);
+    let anchor = newest.as_ref().map(|read| read.slot);
+    let unproven_page = newest.and_then(|read| read.unproven_page);
+    Ok(WalScan { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at, anchor, unproven_page })
 }
 
 /// The good headers of used slots, each with its checksum, youngest first.
@@ -265,10 +293,7 @@ impl Evidence {
     ) -> Result<(), WalOpenError> {
         let from = request.from.0.max(1);
         let mut limit = u64::MAX;
-        let mut farthest_base = Lsn(0);
         for (header, crc) in &self.used {
-            let younger_base = farthest_base;
-            farthest_base = farthest_base.max(header.base);
             self.epoch_max = self.epoch_max.max(header.life.epoch);
             self.proven = self.proven.max(Lsn(header.base.0.saturating_sub(1)));
             if limit <= from {
@@ -283,7 +308,7 @@ impl Evidence {
                 limit == u64::MAX,
             )?;
             self.proven = self.proven.max(mark(&read.items));
-            let copies = read.copies(younger_base, from);
+            let copies = read.copies(from);
             *passed_over |= copies == Copies::Seen;
             if copies == Copies::Synced || copies == wanted {
                 if copies == Copies::Seen {
@@ -589,7 +614,11 @@ fn read_slot(
     let length = header.map_or(found.bytes, |(header, _)| header.slot_bytes.min(found.bytes));
     let bytes = slot_bytes(disk, file, length)?;
     let items = scan_frames(&bytes, request, found.slot, lives, true)?;
-    let mut read = Read { slot: found.slot, header, items, begun_at: None, stale: Vec::new() };
+    let mut read = Read { slot: found.slot, header, items, begun_at: None, unproven_page: None, stale: Vec::new() };
+    read.unproven_page = read.unproven_page_at().and_then(|at| {
+        let page = bytes.get(at as usize..(at + PAGE) as usize)?;
+        Some(UnprovenPage { slot: found.slot, at, bytes: Bytes::copy_from_slice(page) })
+    });
     let run = read.run();
     let run_end = read.items[..run].last().map_or(PAGE, ScannedFrame::end);
     let after = bytes.get(run_end as usize..).unwrap_or_default();

@@ -611,6 +611,64 @@ fn copies_that_a_killed_open_never_synced_do_not_replace_older_ones() {
     }
 }
 
+/// Lets `successes` syncs of a file succeed, and fails the next. The pages of the failed sync stay readable.
+fn fail_sync_after(disk: &TestDisk, successes: u64) {
+    let mut syncs = 0..;
+    disk.fail(move |op| {
+        (matches!(op, DiskOp::Sync { .. }) && syncs.next() == Some(successes)).then(|| DiskError::Io("sync".into()))
+    });
+}
+
+/// An open decides from the page cache which slot it may overwrite. Failed syncs in a row make the cache and the device
+/// differ in several slots, and a power cut then keeps any of those pages.
+#[test]
+fn a_crash_loop_on_failing_syncs_loses_nothing_and_uses_few_slots() {
+    // The last seeds lose a durable frame if an open trusts a proof that is only in the page cache.
+    for seed in (0..200).chain([414, 1136, 1840]) {
+        assert_eq!(crash_loop(seed), Ok(()), "seed {seed}");
+    }
+}
+
+fn crash_loop(seed: u64) -> Result<(), String> {
+    let mut choose = random(seed);
+    let disk = TestDisk::new();
+    prepare_all(&mut open(&disk, 1).0);
+    let bytes = [100, 100, 5000, 20_000][choose(4) as usize];
+    let mut durable = 0;
+    let mut from = 1;
+    for _ in 0..40 {
+        let successes = if choose(4) == 0 { choose(8) } else { choose(3) };
+        fail_sync_after(&disk, successes);
+        // The number of slots decides how far back an open copies.
+        let options = WalOptions { may_create: false, slot_count: 2 + choose(5) as u32, ..options() };
+        match LocalWal::open(disk.clone(), options, Lsn(from)) {
+            Ok((mut wal, opened)) => {
+                if opened.next.0 <= durable {
+                    return Err(format!("frame {} was durable and is lost", opened.next));
+                }
+                check(&opened, from, opened.next.0 - 1, bytes);
+                for lsn in opened.next.0..opened.next.0 + choose(4) {
+                    append(&mut wal, lsn, bytes);
+                    reports(&mut wal);
+                }
+                durable = wal.durable().0;
+                from = from.max((durable + 1).saturating_sub(choose(2) * choose(5)));
+            }
+            Err(WalOpenError::Storage(_)) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+        if choose(4) == 0 {
+            // The eight sectors of a page share their fate, so that whole frames survive.
+            let mut sectors = std::iter::repeat_with(|| [[0, 0, 1, 1, 2][choose(5) as usize]; 8]).flatten();
+            disk.cut_power(|outcomes| if outcomes > 3 { 60 } else { sectors.next().unwrap() % outcomes });
+        }
+    }
+    match disk.names().len() {
+        ..=12 => Ok(()),
+        slots => Err(format!("{slots} slots")),
+    }
+}
+
 #[test]
 fn slots_are_used_again_over_many_wraps() {
     let disk = TestDisk::new();
