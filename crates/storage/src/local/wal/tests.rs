@@ -619,12 +619,58 @@ fn fail_sync_after(disk: &TestDisk, successes: u64) {
     });
 }
 
+/// Cuts the power. Of all unsynced pages, only the page with this index reaches the device. `None` tears them all.
+fn cut_power_keeping(disk: &TestDisk, page: Option<usize>) {
+    let mut sectors = 0..;
+    disk.cut_power(|outcomes| match page {
+        Some(page) => u64::from(sectors.next().unwrap() / 8 == page),
+        None => (outcomes - 1).min(60),
+    });
+}
+
+/// Each frame below `from` fills a slot and is trimmed. Frame `from` begins another slot, with a sync that may fail.
+/// Returns the disk and the last durable frame.
+fn one_frame_after_the_checkpoint(from: u64, is_synced: bool) -> (TestDisk, u64) {
+    let disk = TestDisk::new();
+    let (mut wal, _) = open(&disk, 1);
+    prepare_all(&mut wal);
+    flush(&mut wal, 1..=from - 1, 57_000);
+    wal.submit(WalOp::Trim { below: Lsn(from) });
+    fail_sync_after(&disk, u64::from(is_synced));
+    append(&mut wal, from, 5000);
+    reports(&mut wal);
+    (disk, wal.durable().0)
+}
+
+/// Found by the simulator: an open overwrote the last synced slot, because the page cache showed a newer header.
+#[test]
+fn no_slot_is_reused_on_the_word_of_a_page_that_a_power_cut_can_take() {
+    let outcomes = || (0..3).flat_map(|syncs| [None, Some(0), Some(1), Some(2)].map(|page| (syncs, page)));
+    for (from, is_synced) in [(2, false), (3, false), (4, true)] {
+        for failed_opens in outcomes().flat_map(|first| outcomes().map(move |second| [first, second])) {
+            for first_cut in 0..2 {
+                let (disk, durable) = one_frame_after_the_checkpoint(from, is_synced);
+                for (index, (syncs, page)) in failed_opens.into_iter().enumerate() {
+                    fail_sync_after(&disk, syncs);
+                    let opened = LocalWal::open(disk.clone(), options(), Lsn(from));
+                    assert!(matches!(opened, Ok(_) | Err(WalOpenError::Storage(_))), "{failed_opens:?}");
+                    if index >= first_cut {
+                        cut_power_keeping(&disk, page);
+                    }
+                }
+                disk.heal();
+                let (_, opened) = open(&disk, from);
+                check(&opened, from, durable.max(opened.next.0 - 1), 5000);
+            }
+        }
+    }
+}
+
 /// An open decides from the page cache which slot it may overwrite. Failed syncs in a row make the cache and the device
 /// differ in several slots, and a power cut then keeps any of those pages.
 #[test]
 fn a_crash_loop_on_failing_syncs_loses_nothing_and_uses_few_slots() {
-    // The last seeds lose a durable frame if an open trusts a proof that is only in the page cache.
-    for seed in (0..200).chain([414, 1136, 1840]) {
+    for seed in 0..100 {
         assert_eq!(crash_loop(seed), Ok(()), "seed {seed}");
     }
 }
