@@ -311,11 +311,11 @@ impl Evidence {
             let copies = read.copies(from);
             *passed_over |= copies == Copies::Seen;
             if copies == Copies::Synced || copies == wanted {
-                if copies == Copies::Seen {
-                    self.seen_from = Some(header.base);
-                }
                 // A newer slot of copies may have superseded this slot entirely.
                 if header.base.0 < limit {
+                    if copies == Copies::Seen {
+                        self.seen_from = Some(header.base);
+                    }
                     self.covers.push((read, Lsn(limit)));
                     limit = header.base.0;
                 }
