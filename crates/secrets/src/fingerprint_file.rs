@@ -49,6 +49,9 @@ impl StoredFingerprint {
         let path = dir.join(FILE);
         let failed = |error| format!("cannot write {}: {error}", path.display());
         let absolute = std::path::absolute(&self.key_file).map_err(failed)?;
+        // The fingerprint makes every later start demand this file, which may be on another volume.
+        storage::disk::real::sync_ancestors(&absolute)
+            .map_err(|error| format!("cannot sync {}: {error}", absolute.display()))?;
         let key_file = self.key_file.strip_prefix(dir).unwrap_or(&absolute);
         let rest = format!("{} {}", base64::write(&self.hash), key_file.display());
         private_file::write(&path, format!("{:08x} {rest}", crc32c(rest.as_bytes())), true).map_err(failed)

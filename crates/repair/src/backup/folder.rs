@@ -4,13 +4,16 @@
 //! Invariants: a file gets its name only when its bytes are durable. Only the owner can read the files.
 
 use super::place::Objects;
+use super::target::INSTANTS;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use storage::bucket::store::{Answer, Outcome, Request, StoreError, UploadStep};
+use storage::disk::real::sync_ancestors;
 
 /// The prefix of unfinished files, which the next backup removes.
 pub(super) const PARTIAL: &str = "polylog-partial/";
@@ -28,6 +31,9 @@ impl Objects for Folder {
 
 impl Folder {
     fn perform(&self, request: Request) -> io::Result<Answer> {
+        if matches!(request, Request::Create { .. } | Request::Delete { .. }) && request.key().starts_with(INSTANTS) {
+            self.sync_names()?;
+        }
         match request {
             Request::Create { key, parts } => self.publish(&self.begin(&parts)?, &key, Existing::Stays),
             Request::Overwrite { key, parts } => self.publish(&self.begin(&parts)?, &key, Existing::Goes),
@@ -57,6 +63,16 @@ impl Folder {
                 UploadStep::Abort { upload } => self.remove(&upload),
             },
         }
+    }
+
+    /// A backup that was killed leaves files whose names are not durable yet. The next instant may reuse those files,
+    /// and a prune may delete an older instant on their word.
+    fn sync_names(&self) -> io::Result<()> {
+        let mut listed = Vec::new();
+        self.list("", &mut listed)?;
+        let folders: BTreeSet<&Path> = listed.iter().flat_map(|(key, _)| Path::new(key).ancestors().skip(1)).collect();
+        folders.iter().try_for_each(|folder| File::open(self.0.join(folder))?.sync_all())?;
+        Ok(sync_ancestors(&self.0)?)
     }
 
     /// Returns the key of a new unfinished file.

@@ -28,7 +28,7 @@ use std::num::NonZeroUsize;
 use storage::encrypted::{Cipher, RingHead};
 
 const MARKER: &str = "polylog-backup";
-const INSTANTS: &str = "instant/";
+pub(super) const INSTANTS: &str = "instant/";
 pub(super) const IMAGES: &str = "image/";
 /// The version of this layout.
 const VERSION: u32 = 1;

@@ -31,7 +31,6 @@ use model::crc::crc32c;
 use openraft::storage::RaftLogStorage;
 use secrets::private_file;
 use std::collections::BTreeMap;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 use storage::disk::real::DirLock;
@@ -61,9 +60,6 @@ pub enum OpenError {
 
 /// Creates the directory for its system user alone, because the objects include the master key, and locks it.
 pub fn lock(path: &Path) -> Result<DirLock, String> {
-    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    let synced = created.and_then(|()| sync_directory(&path.join("..")));
-    synced.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
     DirLock::take(path).map_err(|error| error.to_string())
 }
 
@@ -147,6 +143,8 @@ impl Directory {
         for chunk in self.chunks.list().into_iter().filter(|chunk| chunk.upload > last.index) {
             fs::rename(self.path.join(format!("chunks/{chunk}")), self.path.join(format!("former/{chunk}")))?;
         }
+        sync_directory(&self.path)?;
+        sync_directory(&self.path.join("former"))?;
         sync_directory(&self.path.join("chunks"))?;
         Machine::open(&draft, log.clone())?.save(state, last.index).await?;
         log.purge(last).await?;
@@ -182,10 +180,13 @@ fn latest_state(log: &Log, machine: &Machine) -> State {
 /// Each step can be repeated, so a crash never leaves the new log in the former group.
 fn finish_salvage(path: &Path) -> Result<(), OpenError> {
     let salvaged = path.join("raft.salvaged");
+    // If a power cut kept the new group but not this name, the former log would run in the new group.
+    sync_directory(path)?;
     write_file(&path.join("group"), &Log::read_member_id(&salvaged)?)?;
     if path.join("raft").try_exists()? {
         remove_directory(&path.join("former/raft"))?;
         fs::rename(path.join("raft"), path.join("former/raft"))?;
+        sync_directory(&path.join("former"))?;
     }
     Ok(fs::rename(salvaged, path.join("raft"))?)
 }

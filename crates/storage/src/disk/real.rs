@@ -388,10 +388,11 @@ pub enum DirLockError {
 }
 
 impl DirLock {
-    /// Locks `root`, creating it if it does not exist.
+    /// Locks `root`, creating it if it does not exist, and makes its path durable.
     pub fn take(root: &Path) -> Result<DirLock, DirLockError> {
         let lock = || -> Result<OwnedFd, Errno> {
             make_root(root)?;
+            sync_ancestors(root)?;
             let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
             let file = rustix::fs::openat(open_dir(root)?, "lock", flags, FILE_MODE)?;
             rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
@@ -417,6 +418,27 @@ impl fmt::Display for DirLockError {
 }
 
 impl std::error::Error for DirLockError {}
+
+/// Makes the path of an existing file or directory durable, up to the root of its file system.
+///
+/// An operator's `mkdir` syncs nothing, and neither does a process that was killed before its sync. A power cut could
+/// then take the name, with all the synced data behind it. A directory that this user cannot read is skipped, and so is
+/// a file system that cannot sync, such as a read-only volume of secrets.
+///
+/// # Errors
+/// The path does not exist, or the disk fails.
+pub fn sync_ancestors(path: &Path) -> Result<(), Errno> {
+    let device = rustix::fs::stat(path)?.st_dev;
+    let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let is_on_device = |dir: &&Path| rustix::fs::stat(*dir).is_ok_and(|stat| stat.st_dev == device);
+    for dir in resolved.ancestors().skip(1).take_while(is_on_device) {
+        match open_dir(dir).and_then(rustix::fs::fsync) {
+            Ok(()) | Err(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::INVAL | Errno::NOTSUP) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
 
 /// Durably creates `root` and its missing ancestors. The path's components bound the recursion.
 fn make_root(root: &Path) -> Result<(), Errno> {
