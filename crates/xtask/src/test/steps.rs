@@ -4,7 +4,7 @@
 use super::{Run, Scope, libtest};
 use crate::checked::{self, Built, PROFILE, TestProgram};
 use crate::conformance::{Selection, Suite};
-use crate::missing::{Missing, Remedy};
+use crate::missing::{Missing, Remedy, SystemProgram};
 use crate::programs::{IP, Profile};
 use crate::readme::Programs;
 use crate::report::Report;
@@ -93,6 +93,9 @@ pub fn unit(run: &Run, report: &mut Report) {
 }
 
 pub fn it(run: &Run, report: &mut Report) {
+    if let Err(missing) = SystemProgram::new("strace", "strace").find(run.workspace) {
+        report.missing("the tests of directory syncs", missing);
+    }
     for test in tests(run.built_tests(), report).iter().filter(|test| is_it(test)) {
         let mut command = with_store(run, test, report);
         command.args(run.plan.parts("it").iter().map(|folder| format!("{}::", folder.replace('-', "_"))));

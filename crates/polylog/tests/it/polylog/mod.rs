@@ -5,6 +5,7 @@ mod across;
 mod container;
 mod damage;
 mod deduplication;
+mod directory_syncs;
 mod encryption;
 pub mod formats;
 mod golden;
