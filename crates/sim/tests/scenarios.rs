@@ -94,6 +94,11 @@ fn a_replaced_mqtt_connection_behind_a_half_open_link_closes_in_the_end() {
 }
 
 #[test]
+fn a_fetch_is_answered_while_two_of_its_shards_have_no_owner() {
+    clean("cluster", 1_798_923_603_902..1_798_923_603_903, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

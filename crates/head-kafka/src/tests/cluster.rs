@@ -141,6 +141,24 @@ fn a_fetch_session_reads_again_after_its_watches_were_lost() {
 }
 
 #[test]
+fn an_overdue_fetch_leaves_the_reads_after_a_lost_shard_to_the_next_fetch() {
+    let mut client = Client::with_topic("t", 2);
+    let id = client.call(7, &session(0, 0, &[(0, 0), (1, 0)])).session_id;
+    client.produce("t", 0, &["a"]);
+    client.kernel.holding = true;
+    client.send(7, &session(id, 1, &[]).with_max_wait_ms(500));
+    client.advance_ms(500);
+    let before = reads(&client);
+    client.session.handle_event(client.now, &client.kernel.catalog(), Event::ShardLost(ShardId(0)));
+    client.kernel.release();
+    client.run();
+    assert_eq!(rows(&client.receive::<FetchRequest>(7).unwrap().1), [row(0, &["a"])]);
+    assert_eq!(reads(&client), before);
+    client.call(7, &session(id, 2, &[(0, 1)]));
+    assert_eq!(reads(&client), before + 2, "both partitions need a new watch");
+}
+
+#[test]
 fn no_batch_follows_a_batch_that_was_lost_with_its_shard() {
     let mut client = owned_by(Some(1));
     client.kernel.instead.push_back(Reply::Published(Err(PublishError::LogFailed)));

@@ -293,13 +293,22 @@ impl Running {
     }
 
     /// Rereads every partition, because a shard has forgotten its watches.
+    ///
+    /// A fetch that waits only for its last reads leaves that to the next fetch. A read that gives up on an ownerless
+    /// shard also leads here, so two such shards would otherwise restart each other's reads, and no response would
+    /// leave until one of them had an owner.
     pub fn wake_all(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         let mut due: BTreeSet<Slot> = self.turns.iter().copied().collect();
         for reading in self.parts.iter_mut().filter_map(|part| part.read.as_mut()) {
             reading.woken = true;
             due.insert(reading.slot);
         }
-        self.turns.extend(self.session.slots().filter(|slot| !due.contains(slot)));
+        let stale: Vec<Slot> = self.session.slots().filter(|slot| !due.contains(slot)).collect();
+        if self.expired || self.is_urgent {
+            stale.into_iter().for_each(|slot| self.session.enqueue(slot));
+        } else {
+            self.turns.extend(stale);
+        }
         self.advance(cx)
     }
 
