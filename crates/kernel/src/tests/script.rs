@@ -315,7 +315,10 @@ impl Script {
             "advance" => self.system.advance(line.words[1].parse().expect("milliseconds")),
             "pressure" => self.system.members[0].shard.set_memory_pressure(line.words[1] == "on"),
             "checkpoint" => self.system.checkpoint(),
-            "crash" => self.system.crash(line.number("kept").unwrap_or(0)),
+            "crash" => {
+                let recovery_ms = line.number("recovery").unwrap_or(0);
+                self.system.crash_and_recover_for(line.number("kept").unwrap_or(0), recovery_ms);
+            }
             "space" => {
                 for member in &mut self.system.members {
                     member.blobs.no_space = line.words[1] == "none";
@@ -538,6 +541,7 @@ scripts!(
     queue_waits,
     queues,
     queue_consumers,
+    queue_expiry,
     queue_stats,
     queue_logs,
     queue_restarts,

@@ -563,7 +563,13 @@ impl System {
 
     /// Crashes and restarts all shards. The first `kept` unsynced frames survive.
     pub fn crash(&mut self, kept: usize) {
+        self.crash_and_recover_for(kept, 0);
+    }
+
+    /// Like `crash`, with `recovery_ms` between the opening of the shards and their first drain.
+    pub fn crash_and_recover_for(&mut self, kept: usize, recovery_ms: u64) {
         self.crash_without_hello(kept).expect("what survived opens");
+        self.set_now(self.now.mono_us + recovery_ms * 1000);
         self.hello();
     }
 

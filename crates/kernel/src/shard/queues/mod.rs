@@ -131,6 +131,11 @@ pub(super) struct Queues {
     /// The queues whose next dead letter, and the partitions whose pending feeds, wait for a validation result.
     awaiting_validation: BTreeSet<PartitionId>,
     clock: Clock,
+    /// The monotonic time of the shard's first drain on this node.
+    ///
+    /// No earlier time counts towards a queue's expiry. The driver opens a shard, and then recovers other shards or
+    /// waits for a lease. No client can use the queue meanwhile, so a slow start would delete it with its records.
+    serving_since_us: Option<u64>,
     /// The extension that the ledgers have, or 0.
     ttl_extension_ms: u64,
     /// The route cache.

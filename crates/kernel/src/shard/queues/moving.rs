@@ -109,6 +109,8 @@ impl QueueOps<'_> {
             unread: _,
             reservations: _,
             awaiting_validation: _,
+            // Each owner gives an unused queue its whole time again.
+            serving_since_us: _,
             // Caches, and work that has ended by now.
             short_delays: _,
             chunks: _,

@@ -69,6 +69,7 @@ impl QueueOps<'_> {
     /// Runs the scheduled turns at the end of a drain: logs outcomes and dispatches records.
     pub(in crate::shard) fn dispatch(&mut self, now: Now) {
         let now = self.queues.clock.at(now);
+        self.queues.serving_since_us.get_or_insert(now.mono_us);
         for id in std::mem::take(&mut self.queues.unread) {
             self.set_queue_timer(id, now.mono_us_after_ms(READ_AGAIN_MS));
         }
@@ -535,7 +536,8 @@ impl QueueOps<'_> {
             && live.ledger.consumer_count() == 0
         {
             let unused_ms_max = if planted(Bug::UnusedQueueGoneEarly) { unused_ms_max / 2 } else { unused_ms_max };
-            let mut gone_us = live.used_us.saturating_add(unused_ms_max.saturating_mul(1_000));
+            let idle_since_us = live.used_us.max(self.queues.serving_since_us.unwrap_or(now.mono_us));
+            let mut gone_us = idle_since_us.saturating_add(unused_ms_max.saturating_mul(1_000));
             if gone_us <= now.mono_us {
                 // A take that waits for a disk read counts as use.
                 let is_take = |taker: &Taker| taker.queue == id && matches!(taker.how, Taking::Head { .. });
