@@ -273,7 +273,9 @@ impl Comparison {
         for file in &used {
             floors(&mut out, file);
             for line in &file.lines {
-                if let Line::Skipped { what, because } = line {
+                if let Line::Skipped { what, because } = line
+                    && !is_measured_since(recorded, what, &file.machine)
+                {
                     let _ = writeln!(out, "\nskipped on {}: {what}, because {because}", named(&file.machine));
                 }
             }
@@ -503,6 +505,11 @@ fn source<'a>(recorded: &'a [Recorded], workload: &str) -> Option<&'a Recorded> 
     with(false).or_else(|| with(true))
 }
 
+/// True if the tables take `workload` from a later run than `skipping`. The skip then explains no gap and no old row.
+fn is_measured_since(recorded: &[Recorded], workload: &str, skipping: &Machine) -> bool {
+    source(recorded, workload).is_some_and(|file| file.machine.unix_s > skipping.unix_s)
+}
+
 fn head(out: &mut String, file: &Recorded) {
     let machine = &file.machine;
     let runs = file.runs();
@@ -693,6 +700,19 @@ mod tests {
         let text = comparison().tables(&files, &no_reasons());
         assert!(text.contains("| 200 k |") && text.contains("| 7.00 k |") && !text.contains("| 100 k |"), "{text}");
         assert!(text.contains("`c2`") && text.contains("`c1`"), "{text}");
+    }
+
+    #[test]
+    fn a_skipped_workload_is_listed_until_a_later_run_measures_it() {
+        let is_listed = |measured_s| {
+            let skip = Line::Skipped { what: "again".into(), because: "the time ran out".into() };
+            let files = [
+                recorded("it", 2, vec![run("write", POLYLOG, 1.0, false), skip]),
+                recorded("it", measured_s, vec![run("again", POLYLOG, 1.0, false)]),
+            ];
+            comparison().tables(&files, &no_reasons()).contains("again, because the time ran out")
+        };
+        assert_eq!((is_listed(1), is_listed(3)), (true, false));
     }
 
     #[test]

@@ -95,7 +95,7 @@ enum Command {
     },
     /// Compare throughput, CPU use, latency and queue scaling with RabbitMQ (needs root for namespaces)
     Amqp {
-        /// Finish within ten minutes
+        /// Run each workload for seconds, and start none after ten minutes
         #[arg(long)]
         quick: bool,
         /// Run only workloads matching this text; other rows of the table are kept
