@@ -46,7 +46,10 @@ impl Rejection {
             (404, "") | (408 | 416 | 499 | 500 | 502.., _) => return StoreError::Unavailable(self.to_string()),
             (_, code) if PASSING_CODES.contains(&code) => return StoreError::Unavailable(self.to_string()),
             (_, "NoSuchBucket") => "Create the bucket, or correct bucket.url and bucket.endpoint",
-            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            // For an unknown access key, versitygw sends a code of its own, with status 404.
+            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "XAdminUserNotFound") => {
+                "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            }
             (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired") => {
                 "Restart the node with new credentials, or give the node a role, which renews itself"
             }
@@ -180,6 +183,14 @@ mod tests {
     fn a_throttled_key_service_needs_no_operator() {
         let rejection = Rejection::read(400, b"<Error><Code>KMS.ThrottlingException</Code></Error>");
         assert!(matches!(rejection.to_error(), StoreError::Unavailable(_)));
+    }
+
+    #[test]
+    fn each_code_for_an_unknown_access_key_gets_the_advice_to_check_the_key() {
+        for (status, code) in [(403, "InvalidAccessKeyId"), (404, "XAdminUserNotFound")] {
+            let error = Rejection::read(status, format!("<Error><Code>{code}</Code></Error>").as_bytes()).to_error();
+            assert!(matches!(&error, StoreError::Refused(why) if why.contains("Check AWS_ACCESS_KEY_ID")), "{error:?}");
+        }
     }
 
     #[test]
