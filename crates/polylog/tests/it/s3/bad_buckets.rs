@@ -67,9 +67,10 @@ fn object_with(bucket: &Bucket, prefix: &str, text: &str) -> Option<(String, Vec
 #[test]
 fn wrong_credentials_and_a_missing_bucket_stop_the_start_with_advice() {
     let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let unknown_key_code = Server::sound().unwrap().unknown_key_code;
     for (variable, value, words) in [
         ("AWS_SECRET_ACCESS_KEY", "wrong", ["SignatureDoesNotMatch", "Check AWS_ACCESS_KEY_ID"]),
-        ("AWS_ACCESS_KEY_ID", "stranger", ["InvalidAccessKeyId", "Check AWS_ACCESS_KEY_ID"]),
+        ("AWS_ACCESS_KEY_ID", "stranger", [unknown_key_code, "Check AWS_ACCESS_KEY_ID"]),
         ("AWS_ACCESS_KEY_ID", "pasted\n", ["AWS_ACCESS_KEY_ID", "line breaks"]),
         ("POLYLOG_BUCKET_URL", "s3://absent/x", ["s3://absent/x", "Create the bucket"]),
     ] {

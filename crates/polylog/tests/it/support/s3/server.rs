@@ -56,6 +56,8 @@ const GARAGE: &str = r#"
 
 pub struct Server {
     pub address: SocketAddr,
+    /// The error code with which this server refuses an access key that it does not know.
+    pub unknown_key_code: &'static str,
     supervisor: Child,
 }
 
@@ -114,7 +116,8 @@ impl Server {
         shell.envs([("START", script), ("PROGRAM", program), ("KEY", ACCESS_KEY), ("SECRET", SECRET_KEY)]);
         // In a separate process group, the supervisor survives Ctrl-C and cleans up.
         let supervisor = shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-        Server { address, supervisor }
+        let unknown_key_code = if script == VERSITYGW { "XAdminUserNotFound" } else { "InvalidAccessKeyId" };
+        Server { address, unknown_key_code, supervisor }
     }
 }
 
