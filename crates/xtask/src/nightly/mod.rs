@@ -73,8 +73,8 @@ fn steps() -> Vec<Step> {
         step(15, "torture rot --count 1000"),
         step(4, "torture disk --rounds 14"),
         step(90, "dist --target aarch64-unknown-linux-gnu"),
-        // SeaweedFS takes ten minutes of processor time to compile.
-        step(28, "stores"),
+        // On two cores of 2 GHz, the servers compile for ten minutes, and the tests then take twenty.
+        step(40, "stores"),
         more(25, "torture bucket --unrecorded", "--percent", 40),
         step(50, "torture replicated"),
         step(10, "torture replicated --moves --only restart,kill,pause,cut,power-cut --variant leader"),
@@ -92,7 +92,9 @@ fn steps() -> Vec<Step> {
         step(5, "conformance schemas --release"),
         // Most of this time installs and starts Keycloak.
         step(15, "conformance identity --release"),
-        step(25, "conformance console"),
+        // The browser visits every page eight times, by theme, language and width. On two cores of 2 GHz, each of these
+        // rounds takes three to five minutes.
+        step(55, "conformance console"),
         step(10, "conformance dapr --release"),
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),
@@ -239,7 +241,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1569;
+    const MINUTES_MAX: u64 = 1611;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
