@@ -99,6 +99,11 @@ fn a_fetch_is_answered_while_two_of_its_shards_have_no_owner() {
 }
 
 #[test]
+fn a_new_topic_is_answered_while_one_of_its_shards_has_no_owner() {
+    clean("cluster", 1_798_976_269_889..1_798_976_269_890, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

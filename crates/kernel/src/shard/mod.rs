@@ -386,6 +386,7 @@ impl Shard {
         self.expire_admit(now);
         self.coordinators().handle_timeout(now);
         self.transactions(now).handle_timeout();
+        self.placements().handle_timeout(now);
         if !self.journal.state().sites().has_no_orders() {
             self.mirrors().sweep(now);
         }
@@ -540,6 +541,7 @@ impl Shard {
             .chain(turns)
             .chain(self.pending.poll_timeout())
             .chain(self.transactions.poll_timeout(&self.journal))
+            .chain(self.placements.poll_timeout())
             .chain(self.mirrors.poll_timeout(&self.journal))
             .chain(self.partition_moves.poll_timeout(&self.journal))
             .chain(self.leases.poll_timeout(&self.journal))

@@ -455,7 +455,7 @@ impl Shard {
             Command::Describe(describe) => self.journal.describe(ctx, request_id, describe),
             Command::DeclareTopic(declare) => self.declare_topic(now, ctx, request_id, &declare),
             Command::DeclareExchange(declare) => self.declare_exchange(now, ctx, request_id, declare),
-            Command::AlterTopic(alter) => self.placements().alter_topic(ctx, request_id, &alter),
+            Command::AlterTopic(alter) => self.placements().alter_topic(now, ctx, request_id, &alter),
             Command::DeleteTopic { topic } => self.placements().delete_topic(now, ctx, request_id, topic),
             Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
                 self.coordinators().coordinate(now, ctx, request_id, which, &input, None)
@@ -503,7 +503,7 @@ impl Shard {
     fn declare_topic(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, declare: &DeclareTopic) {
         let exists = |shard: &Shard| shard.catalog().named(ctx.namespace, &declare.name).is_some();
         let existed = exists(self);
-        self.placements().declare_topic(ctx, request_id, declare);
+        self.placements().declare_topic(now, ctx, request_id, declare);
         if !existed && exists(self) {
             self.coordinators().handle_new_topic(now, ctx.namespace, &declare.name);
         }

@@ -223,6 +223,42 @@ fn a_topic_waits_for_no_shard_that_has_not_opened_or_has_none_of_its_partitions(
 }
 
 #[test]
+fn in_a_bucket_every_reply_that_waits_for_an_unreachable_shard_is_in_doubt_after_ten_seconds() {
+    for is_in_bucket in [true, false] {
+        let system = &mut System::with(2, ShardConfig { is_in_bucket, ..ShardConfig::default() });
+        // The deadline of this finished creation must not end the wait of the later change.
+        succeed(system, FIRST, [topic("old", 2)]);
+        system.advance(5_000);
+        system.hold_messages = true;
+        let grow = Command::AlterTopic(grown(&find(system, FIRST, "old"), 4));
+        // A repetition waits too, because its client may use the topic after `Exists` or `Changed`.
+        for command in [topic("new", 2), grow] {
+            submit(system, FIRST, command.clone());
+            submit(system, FIRST, command);
+        }
+        system.advance(9_999);
+        assert!(system.out.is_empty());
+        system.advance(1);
+        let in_doubt = system.out.drain(..).filter(|out| {
+            matches!(
+                out,
+                Out::Reply(
+                    ..,
+                    Reply::Declared(Err(DeclareError::LogFailed)) | Reply::Altered(Err(AlterError::LogFailed))
+                )
+            )
+        });
+        assert_eq!(in_doubt.count(), if is_in_bucket { 4 } else { 0 });
+        assert_eq!(shards(system, FIRST, "old"), [0, 1]);
+
+        system.hold_messages = false;
+        system.pump();
+        assert_eq!(system.out.len(), if is_in_bucket { 0 } else { 4 }, "each command has one reply");
+        assert_eq!((shards(system, FIRST, "old"), shards(system, FIRST, "new")), (vec![0, 0, 1, 1], vec![0, 1]));
+    }
+}
+
+#[test]
 fn the_shards_of_a_pool_get_only_what_names_the_pool() {
     let system = &mut System::new(2, 1 << 20);
     system.add_shards(&[Some("fast"), Some("fast")]);

@@ -13,6 +13,9 @@
 //! (`Reconcile`). The sibling creates missing partitions, updates settings and drops unlisted partitions.
 //!
 //! A `Placed` repeats the epoch and number of its `Place`, so no confirmation is mistaken for a later one.
+//!
+//! In a bucket, a sibling can be without an owner for any length of time. A reply that has waited for [`WAIT_MS_MAX`]
+//! then says that the outcome is unknown. The change stays pending, and becomes visible once the sibling confirms it.
 
 mod hosting;
 mod mirrored;
@@ -50,8 +53,11 @@ use model::format::Format;
 use model::planted::{Bug, planted};
 use model::{ConnectionId, Lsn, NamespaceId, Now, PartitionId, RequestId, ShardId, TopicId};
 use siblings::CatchUp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+
+/// A reply waits this long for other shards. The time covers two take-overs, like a command's wait for its own shard.
+const WAIT_MS_MAX: u64 = 10_000;
 
 /// The topic changes that wait for other shards or for publication.
 #[derive(Debug)]
@@ -66,6 +72,8 @@ pub(super) struct Placements {
     place_count: u64,
     /// Topics whose partitions or settings are not all confirmed.
     pending: BTreeMap<TopicId, Pending>,
+    /// Each [`Pending::until_us`] with its topic, in ascending order. The topic may have been confirmed since.
+    deadlines: VecDeque<(u64, TopicId)>,
     /// The end of this drain must publish the catalog, followed by the replies in `after_catalog`.
     catalog_changed: bool,
     after_catalog: Vec<(ConnectionId, RequestId, Reply)>,
@@ -80,13 +88,15 @@ pub(super) struct Placements {
     are_moves_due: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Pending {
     /// The version that heads still see. `None` for a new topic.
     visible: Option<Arc<Topic>>,
     /// The number of the `Place` that each sibling must still confirm.
     unconfirmed: BTreeMap<ShardId, u64>,
     replies: Vec<(ConnectionId, RequestId, Reply)>,
+    /// The monotonic time at which the replies stop waiting. The oldest reply sets the deadline for all.
+    until_us: Option<u64>,
 }
 
 /// The placements with a borrowed journal.
@@ -105,6 +115,7 @@ impl Placements {
             catch_up: CatchUp::default(),
             place_count: 0,
             pending: BTreeMap::new(),
+            deadlines: VecDeque::new(),
             catalog_changed: false,
             after_catalog: Vec::new(),
             until_shown: Vec::new(),
@@ -145,6 +156,10 @@ impl Placements {
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
+
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.deadlines.front().map(|(until_us, _)| *until_us)
+    }
 }
 
 impl PlacementOps<'_> {
@@ -181,13 +196,45 @@ impl PlacementOps<'_> {
         self.journal.config().shard == ShardId::META
     }
 
-    pub(super) fn declare_topic(&mut self, ctx: &Ctx, request_id: RequestId, declare: &DeclareTopic) {
-        if let Err(error) = self.try_declare(ctx, request_id, declare) {
+    pub(super) fn declare_topic(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, declare: &DeclareTopic) {
+        let result = self.try_declare(ctx, request_id, declare);
+        let id = self.journal.state().topics.catalog.named(ctx.namespace, &declare.name).map(|topic| topic.id);
+        if let Err(error) = result {
             // A client may use the topic as soon as it gets `Exists`, so the topic must be visible first.
-            let existing =
-                self.journal.state().topics.catalog.named(ctx.namespace, &declare.name).map(|topic| topic.id);
-            let existing = existing.filter(|_| error == DeclareError::Exists);
+            let existing = id.filter(|_| error == DeclareError::Exists);
             self.reply_with_topic(existing, ctx.connection, request_id, Reply::Declared(Err(error)));
+        }
+        if let Some(id) = id {
+            self.limit_wait(now, id);
+        }
+    }
+
+    /// Sets the deadline for the replies that wait for a topic's siblings.
+    ///
+    /// The shards of a data directory fail only together. There a long wait means a slow disk, which refuses nothing.
+    fn limit_wait(&mut self, now: Now, id: TopicId) {
+        if self.journal.config().is_in_bucket
+            && let Some(pending) = self.placements.pending.get_mut(&id)
+            && pending.until_us.is_none()
+            && !pending.replies.is_empty()
+        {
+            let until_us = now.mono_us_after_ms(WAIT_MS_MAX);
+            pending.until_us = Some(until_us);
+            self.placements.deadlines.push_back((until_us, id));
+        }
+    }
+
+    /// Answers the replies that have waited too long as in doubt.
+    pub(super) fn handle_timeout(&mut self, now: Now) {
+        let Placements { deadlines, pending, .. } = &mut *self.placements;
+        while let Some((until_us, id)) = deadlines.pop_front_if(|(until_us, _)| *until_us <= now.mono_us) {
+            let Some(pending) = pending.get_mut(&id).filter(|pending| pending.until_us == Some(until_us)) else {
+                continue;
+            };
+            pending.until_us = None;
+            for (connection, request_id, reply) in std::mem::take(&mut pending.replies) {
+                self.journal.reply_now(connection, request_id, log_failed(&reply));
+            }
         }
     }
 
@@ -291,12 +338,13 @@ impl PlacementOps<'_> {
             || state.converters().any(|converter| converter.awaits_topic(namespace, name))
     }
 
-    pub(super) fn alter_topic(&mut self, ctx: &Ctx, request_id: RequestId, alter: &AlterTopic) {
+    pub(super) fn alter_topic(&mut self, now: Now, ctx: &Ctx, request_id: RequestId, alter: &AlterTopic) {
         if let Err(error) = self.try_alter(ctx, request_id, alter) {
             // A client rereads the topic after `Changed`, so the change must be visible first.
             let changed = (error == AlterError::Changed).then_some(alter.topic);
             self.reply_with_topic(changed, ctx.connection, request_id, Reply::Altered(Err(error)));
         }
+        self.limit_wait(now, alter.topic);
     }
 
     fn try_alter(&mut self, ctx: &Ctx, request_id: RequestId, alter: &AlterTopic) -> Result<(), AlterError> {
@@ -372,8 +420,7 @@ impl PlacementOps<'_> {
             return self.catalog_changed(Vec::from_iter(reply));
         }
         let pending = self.placements.pending.entry(topic.id);
-        let pending =
-            pending.or_insert_with(|| Pending { visible: before, unconfirmed: BTreeMap::new(), replies: Vec::new() });
+        let pending = pending.or_insert_with(|| Pending { visible: before, ..Pending::default() });
         pending.replies.extend(reply);
         for shard in others {
             pending.unconfirmed.insert(shard, number);
