@@ -104,6 +104,11 @@ fn a_new_topic_is_answered_while_one_of_its_shards_has_no_owner() {
 }
 
 #[test]
+fn the_join_of_a_closed_connection_fences_no_static_member_after_an_outage() {
+    clean("cluster", 1_798_976_269_372..1_798_976_269_373, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

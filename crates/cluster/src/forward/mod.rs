@@ -189,10 +189,15 @@ impl Port {
 
 // The side of the sessions.
 impl Router {
-    /// The coordinators tell how to rebuild the heads' filters and rights. The router never runs a coordinator.
+    /// The coordinators tell how to rebuild the heads' filters and rights, and which requests fence. The router never
+    /// runs a coordinator.
     pub fn new(config: Config, coordinators: &[Box<dyn Coordinator>]) -> Router {
         let originals = coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
         let filters = coordinators.iter().filter_map(|coordinator| coordinator.properties().filter_of).collect();
+        let fences = coordinators
+            .iter()
+            .filter_map(|coordinator| Some((coordinator.which(), coordinator.properties().fences?)))
+            .collect();
         Router {
             port: Port {
                 config,
@@ -204,7 +209,7 @@ impl Router {
                 shared_reads: SharedReads::default(),
                 stats: ForwardStats::default(),
             },
-            gateway: Gateway::new(config.shard_count),
+            gateway: Gateway::new(config.shard_count, fences),
             hosting: Hosting::new(filters),
             replicas: Replicas::new(config.shard_count, originals),
             reconciled: BTreeSet::new(),
@@ -225,6 +230,7 @@ impl Router {
     }
 
     /// A session has ended. Each shard that the session used gets `Command::Gone`, after the session's other commands.
+    /// A command that waits for an owner is dropped if it would fence the session's successor.
     pub fn leave(&mut self, now: Now, connection: ConnectionId) {
         self.gateway.leave(now, &mut self.port, connection);
         self.settle(now);

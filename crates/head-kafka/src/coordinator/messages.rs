@@ -450,6 +450,11 @@ impl Ask {
         Text::read(&mut reader, FORMAT).is_ok_and(|group| who.may_group(group.as_str(), action))
     }
 
+    /// Whether an encoded request is a Join.
+    pub fn is_join(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&0)
+    }
+
     /// The class of an encoded request. Only a ConsumerHeartbeat is decoded for this.
     pub fn classify(bytes: &Bytes) -> RequestClass {
         // A member's heartbeat writes only when partitions move, and its repetition writes nothing.
@@ -492,6 +497,7 @@ mod tests {
             protocols: vec![Protocol { name: Text::from("range"), metadata: Bytes::from(vec![7; 2000]) }],
             can_skip_assignment: true,
         });
+        assert!(Ask::is_join(&ask.encode()));
         assert_eq!(Ask::decode(ask.encode()), Ok(ask));
     }
 }

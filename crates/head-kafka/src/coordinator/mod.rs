@@ -564,7 +564,7 @@ pub fn machines(groups: &GroupSettings) -> Vec<Box<dyn Coordinator>> {
 /// A disconnect changes nothing: the member reconnects or its session expires. Its pending answers are dropped.
 impl Coordinator for Groups {
     fn properties(&self) -> Properties {
-        Properties { checks_capacity: true, reads_catalog: true, ..Properties::default() }
+        Properties { checks_capacity: true, reads_catalog: true, fences: Some(Ask::is_join), ..Properties::default() }
     }
 
     fn set_suspended(&mut self, _now: Now, namespace: NamespaceId, is_suspended: bool) -> Decision {

@@ -350,7 +350,13 @@ pub struct Properties {
     pub key_words: Option<KeyWords>,
     /// Compiles the head's lease filters when they arrive from another node.
     pub filter_of: Option<FilterOf>,
+    /// Tells a node of a cluster which requests to drop if their connection closes while the shard has no owner.
+    pub fences: Option<Fences>,
 }
+
+/// True for a request that takes a name from its present holder, as a static member's join does. If such a request
+/// arrived after its client had given up and connected to another node, the client would fence itself.
+pub type Fences = fn(&[u8]) -> bool;
 
 /// One request to a coordinator.
 #[derive(Clone, Copy)]

@@ -5,13 +5,15 @@
 //!
 //! Invariants, for one connection and one shard:
 //! 1. Commands start in the order of their submission, and a command with an effect starts at most once.
-//! 2. Once a command is dropped or in doubt, no later command starts until the session has taken the error replies.
+//! 2. Once a command is refused or in doubt, no later command starts until the session has taken the error replies.
 //! 3. The gateway answers `NotOwner` only to a command that has had no effect and never will.
 
 mod moving;
 
 use super::message::held_bytes;
 use super::{Event, Message, Output, Ownership, Port, Request};
+use kernel::api::coordinator::Fences;
+use kernel::api::transaction;
 use kernel::auth::{Caller, Principal};
 use kernel::limits::backpressure::batch_bytes;
 use kernel::limits::overload;
@@ -25,6 +27,8 @@ pub(super) struct Gateway {
     lanes: Vec<ShardLane>,
     /// Every wait for an owner ends this much before its deadline.
     pub(super) wait_cut_us: u64,
+    /// Recognizes the requests that fence, by the number of their coordinator.
+    fences: BTreeMap<u8, Fences>,
 }
 
 /// The traffic from this node to one shard.
@@ -81,10 +85,10 @@ struct Submitted {
 }
 
 impl Gateway {
-    pub(super) fn new(shard_count: u32) -> Gateway {
+    pub(super) fn new(shard_count: u32, fences: BTreeMap<u8, Fences>) -> Gateway {
         let lanes =
             (0..shard_count).map(|number| ShardLane { shard: ShardId(number), ..ShardLane::default() }).collect();
-        Gateway { lanes, wait_cut_us: 0 }
+        Gateway { lanes, wait_cut_us: 0, fences }
     }
 
     pub(super) fn grow(&mut self, shard_count: u32) {
@@ -152,7 +156,15 @@ impl Gateway {
     pub(super) fn leave(&mut self, now: Now, port: &mut Port, connection: ConnectionId) {
         for lane in &mut self.lanes {
             lane.failed.remove(&connection);
-            if lane.streams.contains_key(&connection) {
+            if let Some(stream) = lane.streams.get_mut(&connection) {
+                // The client may connect to another node before this node reaches an owner. A late request that fences
+                // would then evict the client's new session, which is fatal for a static member or a transaction.
+                stream.waiting.retain(|next| {
+                    let is_dropped = is_fencing(&self.fences, &next.command);
+                    port.stats.waiting_bytes -= if is_dropped { held_bytes(&next.command) } else { 0 };
+                    port.stats.refused += u64::from(is_dropped);
+                    !is_dropped
+                });
                 // The owner passes `Gone` on with the context of the connection's last command.
                 // Unchecked: `Gone` needs no right.
                 let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection });
@@ -419,6 +431,15 @@ impl Submitted {
 /// Each peer gets an equal share of the bound. The bound therefore also holds for all that one owner receives.
 fn peer_bytes_max(port: &Port) -> usize {
     port.config.bytes_max / port.peers.len().max(1)
+}
+
+/// True for a command that takes a name from its present holder.
+fn is_fencing(fences: &BTreeMap<u8, Fences>, command: &Command) -> bool {
+    match command {
+        Command::Coordinator { which, input } => fences.get(which).is_some_and(|fences| fences(input)),
+        Command::Transaction(request) => matches!(**request, transaction::Request::InitProducer { .. }),
+        _ => false,
+    }
 }
 
 fn only_reads(command: &Command) -> bool {

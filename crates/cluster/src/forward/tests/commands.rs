@@ -7,6 +7,7 @@ use kernel::api::command::Origin;
 use kernel::api::error::PublishError::{self, LogFailed, NotOwner};
 use kernel::api::lease::{Acquire, Filter, LeaseError, Source};
 use kernel::api::queue::{DeclareQueue, Lifetime, QueueError, QueueSettings, Route};
+use kernel::api::transaction::{Answer, Request};
 use kernel::{Command, Reply};
 use model::{NodeId, RequestId, ShardId};
 use proptest::prelude::*;
@@ -276,6 +277,29 @@ fn an_exclusive_queue_ends_with_its_session_and_with_its_link() {
         rig.run();
         assert_eq!(rig.ask(&other, queue(None)), Reply::Queue(Err(QueueError::NoQueue)));
     }
+}
+
+#[test]
+fn a_closed_connection_still_publishes_after_an_outage_but_fences_no_successor() {
+    let init = |seen| {
+        let request = Request::InitProducer { name: "payments".into(), timeout_ms: 60_000, seen };
+        (ShardId::META, Command::Transaction(Box::new(request)))
+    };
+    let mut rig = Rig::new();
+    let [at, _] = rig.topic();
+    let closed = rig.client(2);
+    rig.cut(0, 2);
+    rig.submit(&closed, 1, publish(at, 1));
+    rig.submit(&closed, 2, init(None));
+    rig.at(2, |router, now| router.leave(now, closed.ctx.connection));
+    let successor = rig.client(1);
+    let reply = rig.ask(&successor, init(None));
+    let Reply::Transaction(Ok(Answer::Done(producer))) = reply else { panic!("{reply:?}") };
+    rig.heal();
+    assert_eq!(rig.stored(at), [1]);
+    let reply = rig.ask(&successor, init(Some(producer)));
+    assert!(matches!(reply, Reply::Transaction(Ok(_))), "{reply:?}");
+    assert_eq!(rig.routers[2].stats().waiting_bytes, 0);
 }
 
 #[test]
