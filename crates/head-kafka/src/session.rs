@@ -310,10 +310,12 @@ impl contract::Session for Session {
     }
 
     fn waits_for_others(&self) -> bool {
-        // These two responses depend on other group members, and so have no fixed deadline.
-        self.queue.iter().take(self.started).any(|queued| {
-            matches!((queued.key, &queued.state), (ApiKey::JoinGroup | ApiKey::SyncGroup, State::Running(_)))
-        })
+        // The responses to JoinGroup and SyncGroup depend on other group members, and so have no fixed deadline.
+        // InitProducerId may wait for a shard's next owner. Its session must end with the connection, or the request
+        // would still reach that owner, and fence a producer that has restarted in the meantime.
+        let waits = |key| matches!(key, ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::InitProducerId);
+        let mut started = self.queue.iter().take(self.started);
+        started.any(|queued| waits(queued.key) && matches!(queued.state, State::Running(_)))
     }
 }
 

@@ -328,7 +328,6 @@ impl Coordinator for Sessions {
             key_words: Some(|exchange, keys| {
                 Some(format!("MQTT topic {}", topic::filter_of_rule(Some(exchange), Some(keys))?))
             }),
-            fences: Some(Verb::is_open),
             ..Properties::default()
         }
     }

@@ -170,11 +170,6 @@ impl<'a> Verb<'a> {
         matches!(input.first(), Some(&(WATCH | AMEND | LEAVE | REPORT | INSPECT)))
     }
 
-    /// Whether the encoded verb is [`Verb::Open`], which takes the session from any other connection.
-    pub fn is_open(input: &[u8]) -> bool {
-        input.starts_with(&[OPEN])
-    }
-
     /// The class of an encoded verb.
     pub fn classify(input: &[u8], is_disk_full: bool) -> RequestClass {
         match input.first() {
@@ -190,7 +185,7 @@ impl<'a> Verb<'a> {
 
     /// The size of the will in an encoded verb, or 0.
     pub fn will_bytes(input: &[u8]) -> usize {
-        match Verb::is_open(input).then(|| Verb::decode(input)) {
+        match input.starts_with(&[OPEN]).then(|| Verb::decode(input)) {
             Some(Ok(Verb::Open(Open { will: Some(will), .. }))) => will.bytes(),
             _ => 0,
         }

@@ -7,10 +7,13 @@ use crate::node::home_shards::must;
 use crate::support::amqp_client::{AmqpClient, Received};
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;
-use crate::support::process::{Node, TestDir, polylog};
+use crate::support::process::{LONG, Node, TestDir, polylog};
 use crate::support::s3::Bucket;
 use head_amqp::wire::Method;
+use rig::kafka::groups::Membership;
+use rig::kafka::{Connection, WireError};
 use serde_json::json;
+use std::time::Duration;
 
 /// `ann:secret` in base64.
 const ANN: &str = "YW5uOnNlY3JldA==";
@@ -56,6 +59,42 @@ fn two_administrators_cannot_delete_each_other() {
     });
     assert_ne!(statuses, [204, 204]);
     until(json!(1), || json!([GUEST, ANN].iter().filter(|user| ask(&owner, "GET whoami", user).0 == 200).count()));
+}
+
+/// The live producer's request waits longest. It would therefore fail if only the wait's limit ended the other two.
+#[test]
+fn the_requests_of_closed_connections_fence_nobody_after_a_take_over() {
+    let Some(bucket) = Bucket::new() else { return };
+    let dir = TestDir::new();
+    let [mut owner, gateway, heir] = ["a", "b", "c"].map(|name| Node::from(member(&bucket, &dir, name, 1)));
+    until(json!([0, "drained: node 1\n"]), || json!(cli(&gateway, "node drain 1")));
+    let open = |timeout| Connection::open(gateway.kafka, timeout).unwrap();
+    let mut live = open(LONG);
+    let first = live.init_writer("payments", 60_000).unwrap();
+    let broken_count = || gateway.stat(r#"polylog_cluster_link_faults_total{kind="broken"}"#);
+    let broken_before = broken_count();
+    heir.signal("-STOP");
+    owner.kill();
+    until(json!(true), || json!(broken_count() > broken_before));
+
+    let waiting_bytes = || gateway.stat(r#"polylog_forward_backlog_bytes{state="waiting"}"#);
+    let refused_count = || gateway.stat(r#"polylog_forward_disruptions_total{outcome="refused"}"#);
+    let bytes_before = waiting_bytes();
+    let second = std::thread::scope(|scope| {
+        let asking = scope.spawn(|| live.init_writer("payments", 60_000));
+        until(json!(true), || json!(waiting_bytes() > bytes_before));
+        let count_before = refused_count();
+        let impatient = || open(Duration::from_millis(50));
+        let joiner = Membership { instance: Some("worker".to_owned()), ..Membership::none("billing") };
+        assert!(matches!(impatient().join_group(&joiner, 45_000, 45_000), Err(WireError::Io(_))));
+        assert!(matches!(impatient().init_writer("payments", 60_000), Err(WireError::Io(_))));
+        until(json!(true), || json!(refused_count() >= count_before + 2));
+        heir.signal("-CONT");
+        asking.join().unwrap().unwrap()
+    });
+    let third = live.init_writer("payments", 60_000).unwrap();
+    assert_eq!([second, third].map(|writer| writer.producer.1 - first.producer.1), [1, 2]);
+    assert_eq!(live.list_groups().unwrap(), [""; 0]);
 }
 
 #[test]
