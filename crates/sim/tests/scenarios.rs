@@ -104,7 +104,7 @@ fn a_new_topic_is_answered_while_one_of_its_shards_has_no_owner() {
 }
 
 #[test]
-fn the_join_of_a_closed_connection_fences_no_static_member_after_an_outage() {
+fn the_late_join_of_a_vanished_static_member_may_fence_the_join_of_its_successor() {
     clean("cluster", 1_798_976_269_372..1_798_976_269_373, 1);
 }
 

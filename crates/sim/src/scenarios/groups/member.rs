@@ -461,6 +461,7 @@ impl Run<'_> {
         let now_us = self.world.clock.us();
         let pause_us = self.clients[client].rng.magnitude(14);
         let grace_us = self.grace_us();
+        let is_cluster = self.world.is_cluster();
         let Some(member) = self.member(client) else { return Ok(()) };
         match joined.error_code {
             0 => {}
@@ -487,7 +488,8 @@ impl Run<'_> {
                 return Ok(());
             }
             82 => {
-                if member.instance.is_none() || (member.who.member_id.is_empty() && !member.lost_join) {
+                let may_be_own_fence = member.lost_join || (is_cluster && member.has_ever_lost_join);
+                if member.instance.is_none() || (member.who.member_id.is_empty() && !may_be_own_fence) {
                     return Err(format!("JoinGroup fences {:?}", member.who));
                 }
                 member.fall_out(false, now_us + pause_us);
