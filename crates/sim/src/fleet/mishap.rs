@@ -144,10 +144,13 @@ impl Fleet {
             Kind::Kill => self.end(victim, Listener::Refusing, until_us),
             Kind::PowerOff => self.end(victim, Listener::Silent, until_us),
             Kind::Pause => node.paused_until_us = until_us,
-            Kind::CutFromStore => around.bucket.cut_until(victim, until_us),
+            Kind::CutFromStore => {
+                around.bucket.cut_until(victim, until_us);
+                self.store_away_until_us = self.store_away_until_us.max(until_us);
+            }
             Kind::StoreAway => {
                 nodes.for_each(|node| around.bucket.cut_until(node, until_us));
-                self.store_away_until_us = until_us;
+                self.store_away_until_us = self.store_away_until_us.max(until_us);
             }
             Kind::CutFromPeer => around.links.cut_until(victim, peer, until_us),
             Kind::CutFromAllPeers => {

@@ -47,7 +47,7 @@ pub struct Fleet {
     pub spares_first_node: bool,
     /// A mishap other than a planned hand-over has struck.
     pub has_suffered: bool,
-    /// The end of the last outage in which no node could reach the bucket.
+    /// The end of the last outage in which some node could not reach the bucket.
     pub store_away_until_us: u64,
     has_grown: bool,
     troubled_until_us: u64,

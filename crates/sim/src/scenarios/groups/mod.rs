@@ -575,7 +575,8 @@ impl Wired for Run<'_> {
         if state.not_before_us > now_us {
             return Ok(busy);
         }
-        // A broker cannot answer while it is paused, nor store a change while its bucket is away.
+        // A broker cannot answer while it is paused. Nor may an owner answer while it cannot renew its lease in the
+        // bucket, and the take-over needs a living heir. The scenario `cut` checks the time of a take-over.
         let store_away_until_us = self.world.fleet.as_ref().map_or(0, |fleet| fleet.store_away_until_us);
         if let Some(since) = state.line.waiting_since_us()
             && since.max(self.world.paused_until_us()).max(store_away_until_us) + self.limit_us() <= now_us
