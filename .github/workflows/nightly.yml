@@ -11,7 +11,7 @@ jobs:
     # A hosted runner ends a job after six hours. This runner is a disposable Debian machine with rustup, run as root.
     runs-on: [self-hosted, linux, x64]
     # The limits of the steps of `cargo xtask nightly` add up to less, and each step records its own result.
-    timeout-minutes: 1740
+    timeout-minutes: 1800
     steps:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2

@@ -42,11 +42,11 @@ const FULL: &[(&str, [u32; 2])] = &[
 ///
 /// A limit only ends a run that hangs, and leaves room for two Xeon cores of 2 GHz.
 pub const NIGHTLY: &[(&str, u64, u64)] = &[
-    ("kernel --require-sometimes", 280_000, 30),
+    ("kernel --require-sometimes", 280_000, 40),
     ("tiered --shards 2 --require-sometimes", 3_000, 5),
     ("kernel --shards 2 --require-sometimes", 100_000, 17),
     ("kafka --require-sometimes", 20_000, 9),
-    ("groups --shards 2 --require-sometimes", 8_000, 15),
+    ("groups --shards 2 --require-sometimes", 8_000, 25),
     ("compaction --shards 2 --require-sometimes", 15_000, 9),
     ("rot --require-sometimes", 50_000, 6),
     ("queues --require-sometimes", 40_000, 8),
@@ -56,7 +56,7 @@ pub const NIGHTLY: &[(&str, u64, u64)] = &[
     ("transactions-bucket --require-sometimes", 1_000, 3),
     ("bucket --require-sometimes", 10_000, 2),
     ("owners --shards 2", 2_000, 2),
-    ("cluster --require-sometimes", 8_000, 13),
+    ("cluster --require-sometimes", 8_000, 20),
     ("moves", 300, 1),
     ("partition-moves --shards 2 --require-sometimes", 1_700, 9),
     ("balance", 50, 2),

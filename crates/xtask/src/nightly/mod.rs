@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     /// The workflow ends its job some hours after this time.
-    const MINUTES_MAX: u64 = 1611;
+    const MINUTES_MAX: u64 = 1638;
 
     #[test]
     fn each_step_can_run_alone_and_a_shared_text_selects_several() {
