@@ -109,6 +109,11 @@ fn the_late_join_of_a_vanished_static_member_may_fence_the_join_of_its_successor
 }
 
 #[test]
+fn a_rejected_record_that_returns_may_overtake_the_answer_to_its_rejection() {
+    clean("cluster", 1_798_985_395_492..1_798_985_395_493, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

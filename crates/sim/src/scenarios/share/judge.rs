@@ -131,8 +131,12 @@ impl Judge {
             }
             return Ok(());
         }
-        let is_superseded = own.arrivals.keys().any(|count| *count > lock.count);
-        if own.settled.replace((verdict, lock.count)).is_some() || is_superseded {
+        let next_arrival_ms = own.arrivals.range(lock.count + 1..).map(|(_, at_ms)| *at_ms).min();
+        // A rejected record that has returned (see `delivered`) can reach another member before this answer arrives.
+        if verdict == AcknowledgeType::Reject && next_arrival_ms.is_some_and(|at_ms| at_ms >= sent_ms) {
+            return Ok(());
+        }
+        if own.settled.replace((verdict, lock.count)).is_some() || next_arrival_ms.is_some() {
             return Err(format!("a lock that had ended settles its record: {lock:?}"));
         }
         if own.is_dead && verdict == AcknowledgeType::Accept {
