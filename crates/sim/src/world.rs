@@ -550,9 +550,9 @@ impl World {
         self.clock.us() < self.paused_until_us
     }
 
-    /// End of the current or last pause.
+    /// End of the current or last pause of any living process.
     pub fn paused_until_us(&self) -> u64 {
-        self.paused_until_us
+        self.fleet.as_ref().map_or(0, Fleet::paused_until_us).max(self.paused_until_us)
     }
 
     /// Crashes the process, or all processes of the fleet.

@@ -114,6 +114,11 @@ fn a_rejected_record_that_returns_may_overtake_the_answer_to_its_rejection() {
 }
 
 #[test]
+fn a_request_to_a_paused_node_is_answered_in_time_after_the_pause() {
+    clean("cluster", 1_798_987_331_038..1_798_987_331_039, 1);
+}
+
+#[test]
 fn a_request_is_answered_after_two_outages_of_the_bucket_in_a_row() {
     clean("cluster", 1_798_871_449_525..1_798_871_449_526, 1);
 }

@@ -285,6 +285,11 @@ impl Fleet {
         (!self.around.shards().all(serves)).then_some("a shard has no owner that answers")
     }
 
+    /// End of the current or last pause of any living node.
+    pub fn paused_until_us(&self) -> u64 {
+        self.nodes().map(|node| node.paused_until_us).max().unwrap_or(0)
+    }
+
     fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.slots.iter().filter_map(|slot| slot.node.as_ref())
     }
