@@ -114,7 +114,8 @@ pub trait Session: Send + 'static {
     /// Bytes of records held for the client. They count against the node's fetch memory.
     fn held_bytes(&self) -> usize;
 
-    /// True if a reply depends on other clients and may take minutes. A closing connection skips that reply.
+    /// True if a closing connection should skip the open reply. Such a reply depends on other clients and may take
+    /// minutes, or its request must not outlive the connection, like Kafka's InitProducerId.
     fn waits_for_others(&self) -> bool {
         false
     }

@@ -99,6 +99,11 @@ fn a_fetch_is_answered_while_two_of_its_shards_have_no_owner() {
 }
 
 #[test]
+fn a_fetch_is_answered_while_its_shard_loses_two_owners_in_a_row() {
+    clean("cluster", 1_798_990_254_992..1_798_990_254_993, 1);
+}
+
+#[test]
 fn a_new_topic_is_answered_after_its_home_shard_and_another_shard_have_stood_still() {
     clean("cluster", 1_798_976_269_889..1_798_976_269_890, 1);
 }

@@ -68,6 +68,8 @@ struct Stream {
     sent: VecDeque<(u64, Submitted)>,
     waiting: VecDeque<Submitted>,
     until_us: Option<u64>,
+    /// The time spent waiting for owners since an owner last sent this connection an event.
+    waited_us: u64,
     /// The number of the first request, if the owner may know the connection.
     first_number: Option<u64>,
     /// The number of the last request that has no reply, unless that request is known to have started.
@@ -186,7 +188,7 @@ impl Gateway {
         let lane = self.lanes.get_mut(ownership.shard.0 as usize);
         let Some(lane) = lane.filter(|lane| lane.latest_epoch() <= ownership.epoch) else { return false };
         lane.lose_owner(now, port);
-        lane.begin(port, node, ownership);
+        lane.begin(now, port, node, ownership);
         true
     }
 
@@ -335,6 +337,7 @@ impl ShardLane {
     /// Gives a reply the session's own request id. Returns `None` for an event that the session no longer expects.
     fn accept(&mut self, port: &mut Port, connection: ConnectionId, event: Event) -> Option<Event> {
         let stream = self.streams.get_mut(&connection)?;
+        stream.waited_us = 0;
         let Event::Reply(RequestId(number), reply) = event else { return Some(event) };
         let at = stream.sent.binary_search_by_key(&number, |(number, _)| *number).ok()?;
         let (_, Submitted { request_id, command, .. }) = stream.sent.remove(at)?;
@@ -369,9 +372,22 @@ impl ShardLane {
         }
     }
 
+    /// Moves the connection's deadline forward by the time that it has waited for earlier owners.
+    ///
+    /// An unanswered read waits again whenever its owner is lost. With a whole new wait each time, the read would never
+    /// be answered while the shard keeps losing owners.
+    fn deduct_earlier_waits(&mut self, connection: ConnectionId) {
+        if let Some(Stream { until_us: Some(until_us), waited_us, .. }) = self.streams.get_mut(&connection) {
+            self.deadlines.remove(&(*until_us, connection));
+            *until_us = until_us.saturating_sub(std::mem::take(waited_us));
+            self.deadlines.insert((*until_us, connection));
+        }
+    }
+
     fn lose_owner(&mut self, now: Now, port: &mut Port) {
         for connection in self.connections() {
             self.take_back(now, port, connection, |_, command| only_reads(command));
+            self.deduct_earlier_waits(connection);
             let Some(stream) = self.streams.get_mut(&connection).filter(|stream| stream.can_go_on()) else {
                 self.fail(port, connection);
                 continue;

@@ -35,7 +35,7 @@ impl Gateway {
         let Some(lane) = self.lane_for_news(now, port, ownership) else { return };
         lane.keep_streams(now, port);
         if let Some(Heir { node, ownership, .. }) = lane.heir {
-            lane.attach(port, node, ownership);
+            lane.attach(now, port, node, ownership);
         }
     }
 
@@ -57,7 +57,7 @@ impl Gateway {
         if !is_next || lane.kept_until_us.is_none() {
             lane.lose_owner(now, port);
         }
-        lane.attach(port, node, ownership);
+        lane.attach(now, port, node, ownership);
         true
     }
 
@@ -103,18 +103,19 @@ impl ShardLane {
         let heir = self.heir;
         self.lose_owner(now, port);
         if let Some(Heir { node, ownership, .. }) = heir {
-            self.attach(port, node, ownership);
+            self.attach(now, port, node, ownership);
         }
     }
 
     /// Routes to a new owner, and sends the waiting commands.
-    pub(super) fn begin(&mut self, port: &mut Port, node: NodeId, ownership: Ownership) {
+    pub(super) fn begin(&mut self, now: Now, port: &mut Port, node: NodeId, ownership: Ownership) {
         (self.epoch, self.kept_until_us, self.heir) = (ownership.epoch, None, None);
         self.number_before = self.number_last;
         self.set_owner(port, Some(node));
-        for (_, connection) in std::mem::take(&mut self.deadlines) {
+        for (until_us, connection) in std::mem::take(&mut self.deadlines) {
             let Some(stream) = self.streams.get_mut(&connection) else { continue };
             stream.until_us = None;
+            stream.waited_us = now.mono_us_after_ms(port.config.wait_ms_max).saturating_sub(until_us);
             for submitted in std::mem::take(&mut stream.waiting) {
                 port.stats.waiting_bytes -= held_bytes(&submitted.command);
                 if !(submitted.is_last && planted(Bug::MovedConnectionNeverGone)) {
@@ -124,10 +125,10 @@ impl ShardLane {
         }
     }
 
-    fn attach(&mut self, port: &mut Port, node: NodeId, ownership: Ownership) {
+    fn attach(&mut self, now: Now, port: &mut Port, node: NodeId, ownership: Ownership) {
         let known = self.streams.iter().filter(|(_, stream)| stream.first_number.is_some());
         port.send(node, Message::Attach { ownership, connections: known.map(|(connection, _)| *connection).collect() });
-        self.begin(port, node, ownership);
+        self.begin(now, port, node, ownership);
     }
 
     /// The unanswered requests keep their numbers, under which the next owner answers.

@@ -195,6 +195,34 @@ fn the_wait_for_an_owner_is_bounded_in_time_and_in_bytes() {
 }
 
 #[test]
+fn the_waits_of_a_read_for_several_owners_add_up_until_an_owner_answers() {
+    for (is_answered_between, left_ms) in [(false, 3_000), (true, 10_000)] {
+        let mut rig = Rig::new();
+        let [_, at] = rig.topic();
+        let client = rig.client(2);
+        rig.cut(1, 2);
+        rig.submit(&client, 1, read(at));
+        for wait_ms in [4_000, 3_000] {
+            rig.pass_ms(wait_ms);
+            // The owner announces itself, and is lost before the read arrives.
+            rig.connect(1, 2);
+            while rig.carry(1, 2) {}
+            if is_answered_between {
+                rig.run();
+                rig.submit(&client, 1, read(at));
+            }
+            rig.cut(1, 2);
+            assert_eq!(rig.events(&client).last(), Some(&Event::Lost(at.shard)));
+        }
+        rig.pass_ms(left_ms - 1);
+        assert_eq!(rig.events(&client), []);
+        rig.pass_ms(1);
+        let refused = Event::Reply(RequestId(1), Reply::not_owner(&read(at).1).unwrap());
+        assert_eq!(rig.events(&client), [refused, Event::Lost(at.shard)]);
+    }
+}
+
+#[test]
 fn a_full_link_stops_the_peers_commands_then_its_publishers_and_then_all_its_sessions() {
     let mut rig = Rig::new();
     let [_, at] = rig.topic();
