@@ -56,7 +56,19 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
 pub fn build_both(workspace: &Workspace, toolchain: &Toolchain, is_fresh: bool) -> Result<Option<PathBuf>, String> {
     let Some(broker) = build(workspace, toolchain, is_fresh)? else { return Ok(None) };
     let folder = broker.with_file_name("");
-    Ok(sql::build_with(workspace, toolchain, &folder)?.then_some(folder))
+    Ok(sql::build_with(workspace, toolchain, "release", &folder)?.then_some(folder))
+}
+
+/// Like [`build_both`], but with the broker of `cargo build --release` and a worker without optimisation.
+///
+/// # Errors
+/// Cargo cannot start, or the worker cannot be placed.
+pub fn build_both_quickly(workspace: &Workspace, toolchain: &Toolchain) -> Result<Option<PathBuf>, String> {
+    let mut command = programs::BROKER.command(workspace);
+    toolchain.configure(&mut command, Vec::new());
+    let folder = workspace.target.join(toolchain.architecture.target()).join("release");
+    let is_built = process::pass_through(&mut command)? && sql::build_with(workspace, toolchain, "dev", &folder)?;
+    Ok(is_built.then_some(folder))
 }
 
 /// Builds the broker. Returns `None` if cargo or the smoke test of a cross build failed and printed why.

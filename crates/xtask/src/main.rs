@@ -55,7 +55,7 @@ cargo xtask COMMAND [--install]
                                       build an archive, a Debian package and an image in target/artifacts/
   release --programs DIR              the same from DIR/polylog and DIR/polylog-sql, without compiling
   deny                                check the dependencies' licences, sources and security advisories
-  deployments [--artifacts DIR] [--only PART]
+  deployments [--quick | --artifacts DIR] [--only PART]
                                       run a release under systemd, Podman, Compose and Kubernetes (as root)
   sim [--release] [ARGS]              run the simulator (cargo xtask sim --help)
   torture kill --rounds N [ARGS]      check for data loss after kill -9; --planted BUG|all tests the check

@@ -44,27 +44,32 @@ fn build_into(workspace: &Workspace, profile: &str, folders: &[PathBuf]) -> Resu
     if !process::pass_through(&mut cargo(workspace, &["build", "--locked", "--profile", profile]))? {
         return Ok(false);
     }
-    let worker = target(workspace).join(if profile == "dev" { "debug" } else { profile }).join(WORKER);
+    let worker = target(workspace).join(folder_of(profile)).join(WORKER);
     folders.iter().try_for_each(|folder| place(&worker, &folder.join(WORKER)))?;
     Ok(true)
 }
 
-/// Builds the optimised worker for another machine, and puts it into `folder`. False if cargo failed and printed why.
+/// Like [`build_into`], for another machine and one folder.
 ///
 /// # Errors
 /// The worker cannot be placed.
-pub fn build_with(workspace: &Workspace, toolchain: &Toolchain, folder: &Path) -> Result<bool, String> {
+pub fn build_with(workspace: &Workspace, toolchain: &Toolchain, profile: &str, folder: &Path) -> Result<bool, String> {
     // `cargo xtask sql` may have made this build already.
     if *toolchain == Toolchain::HOST {
-        return build_into(workspace, "release", &[folder.to_owned()]);
+        return build_into(workspace, profile, &[folder.to_owned()]);
     }
-    let mut build = cargo(workspace, &["build", "--locked", "--release"]);
+    let mut build = cargo(workspace, &["build", "--locked", "--profile", profile]);
     toolchain.configure(&mut build, Vec::new());
     if !process::pass_through(&mut build)? {
         return Ok(false);
     }
-    let worker = target(workspace).join(toolchain.architecture.target()).join("release").join(WORKER);
+    let worker = target(workspace).join(toolchain.architecture.target()).join(folder_of(profile)).join(WORKER);
     place(&worker, &folder.join(WORKER)).map(|()| true)
+}
+
+/// The folder in which cargo puts the programs of a profile.
+fn folder_of(profile: &str) -> &str {
+    if profile == "dev" { "debug" } else { profile }
 }
 
 /// A cargo command in the workspace of `sql/`.

@@ -6,8 +6,9 @@
 
 use super::PROMTOOL;
 use crate::missing::{self, Missing, SystemProgram};
-use crate::release::{self, Artifacts};
+use crate::release::{self, Artifacts, Programs};
 use crate::report::counted;
+use crate::toolchain::Architecture;
 use crate::tools::{COMPOSE, HELM, KUBERNETES, MINIO, Tool};
 use crate::workspace::Workspace;
 use crate::{conformance, process};
@@ -86,18 +87,22 @@ const fn system(program: &'static str, package: &'static str) -> Need {
     Need::System(SystemProgram::new(program, package))
 }
 
-/// `cargo xtask deployments [--artifacts DIR] [--only PART]`.
+/// `cargo xtask deployments [--quick | --artifacts DIR] [--only PART]`.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let mut folder = None;
     let mut parts = PARTS;
-    for pair in arguments.chunks(2) {
-        match pair {
-            [option, path] if option == "--artifacts" => folder = Some(Path::new(path)),
-            [option, name] if option == "--only" => {
+    let mut programs = Programs::Optimised;
+    let mut words = arguments.iter();
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "--quick" => programs = Programs::Quick,
+            "--artifacts" => folder = Some(Path::new(words.next().ok_or("--artifacts needs a folder")?)),
+            "--only" => {
+                let name = words.next().map_or("", String::as_str);
                 let unknown = || format!("the parts are {:?}", Vec::from_iter(PARTS.iter().map(Part::name)));
                 parts = std::slice::from_ref(PARTS.iter().find(|part| part.name() == name).ok_or_else(unknown)?);
             }
-            _ => return Err(format!("what is {:?}? (--artifacts DIR, --only PART)", pair[0])),
+            _ => return Err(format!("what is {word:?}? (--quick, --artifacts DIR, --only PART)")),
         }
     }
     if process::answer(Command::new("id").arg("-u"))?.trim() != "0" {
@@ -105,7 +110,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     }
     let artifacts = match folder {
         Some(folder) => Artifacts::find(folder)?,
-        None => release::build(workspace)?,
+        None => release::build(workspace, Architecture::HOST, programs)?,
     };
     counted(workspace.policy, |report| {
         for part in parts {

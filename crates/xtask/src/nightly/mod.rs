@@ -55,8 +55,9 @@ fn steps() -> Vec<Step> {
         step(120, "test --full"),
         // The later steps reuse this build, which takes 20 minutes on two idle cores.
         step(35, "sql"),
-        // More than half of this time builds the release, whose image the pages need too.
-        step(170, "deployments"),
+        // More than half of this time builds the release, whose image the pages need too. Without `--quick`, that build
+        // alone takes over two hours on two cores of 2 GHz.
+        step(170, "deployments --quick"),
         // Most of this time builds the release broker and Dapr's sidecar, and installs the clients of the pages.
         step(60, "readme --release"),
         // Most of this time builds the simulator.

@@ -35,6 +35,16 @@ const TOOLS: [SystemProgram; 4] = [
     SystemProgram::new("buildah", "buildah"),
 ];
 
+/// Where the programs of a release come from.
+pub enum Programs {
+    /// The build that users get.
+    Optimised,
+    /// A much shorter build against the same glibc, for tests of the packaging.
+    Quick,
+    /// A folder with both programs.
+    Finished(PathBuf),
+}
+
 pub struct Artifacts {
     pub archive: PathBuf,
     pub package: PathBuf,
@@ -70,29 +80,25 @@ impl Artifacts {
 /// An argument is wrong, a tool is missing, or a build failed.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let mut architecture = Architecture::HOST;
-    let mut programs = None;
+    let mut programs = Programs::Optimised;
     for pair in arguments.chunks(2) {
         let [option, value] = pair else { return Err(USAGE.to_owned()) };
         match option.as_str() {
             "--target" => architecture = Architecture::of_target(value)?,
-            "--programs" => programs = Some(PathBuf::from(value)),
+            "--programs" => programs = Programs::Finished(PathBuf::from(value)),
             "--tag" if value.strip_prefix('v') == Some(VERSION) => {}
             "--tag" => return Err(format!("the tag is {value}, but Cargo.toml asks for v{VERSION}")),
             _ => return Err(USAGE.to_owned()),
         }
     }
-    make(workspace, architecture, programs).map(|_| true)
+    build(workspace, architecture, programs).map(|_| true)
 }
 
-/// Builds the release for this machine.
+/// Builds a release.
 ///
 /// # Errors
 /// See [`command`].
-pub fn build(workspace: &Workspace) -> Result<Artifacts, String> {
-    make(workspace, Architecture::HOST, None)
-}
-
-fn make(workspace: &Workspace, architecture: Architecture, programs: Option<PathBuf>) -> Result<Artifacts, String> {
+pub fn build(workspace: &Workspace, architecture: Architecture, programs: Programs) -> Result<Artifacts, String> {
     // A missing tool or an unreachable mirror must show before the long build.
     for tool in TOOLS {
         tool.find(workspace)?;
@@ -107,14 +113,16 @@ fn make(workspace: &Workspace, architecture: Architecture, programs: Option<Path
     let list = dependencies::write_lists(workspace, architecture, &tree.join("share/doc/polylog"))?;
     image::add_base(workspace, architecture, &work)?;
 
-    let is_built_here = programs.is_none();
+    let is_built_here = !matches!(programs, Programs::Finished(_));
+    if is_built_here {
+        toolchain = toolchain.with_old_glibc(workspace)?;
+    }
     let programs = match programs {
-        Some(folder) => folder,
-        None => {
-            toolchain = toolchain.with_old_glibc(workspace)?;
-            dist::build_both(workspace, &toolchain, false)?.ok_or("the build failed")?
-        }
+        Programs::Optimised => dist::build_both(workspace, &toolchain, false)?,
+        Programs::Quick => dist::build_both_quickly(workspace, &toolchain)?,
+        Programs::Finished(folder) => Some(folder),
     };
+    let programs = programs.ok_or("the build failed")?;
     let glibc_minor = add_programs(&toolchain, &programs, &tree)?;
     if is_built_here && glibc_minor > GLIBC_MINOR {
         return Err(format!("the programs need glibc 2.{glibc_minor}, but a release runs with 2.{GLIBC_MINOR}"));
