@@ -159,6 +159,30 @@ fn an_overdue_fetch_leaves_the_reads_after_a_lost_shard_to_the_next_fetch() {
 }
 
 #[test]
+fn an_overdue_fetch_repeats_no_read_whatever_has_woken_a_partition() {
+    // Partition 0 is caught up, and partition 1 has an empty read in flight.
+    for woken in [None, Some(0), Some(1)] {
+        let mut client = Client::with_topic("t", 2);
+        let id = client.call(7, &session(0, 0, &[(0, 0)])).session_id;
+        client.kernel.holding = true;
+        client.send(7, &session(id, 1, &[(1, 0)]).with_max_wait_ms(500));
+        client.advance_ms(500);
+        let before = reads(&client);
+        let event = match woken {
+            Some(index) => Event::Wake(client.kernel.topic("t").unwrap().partitions[index].partition.0),
+            None => Event::ShardLost(ShardId(0)),
+        };
+        client.session.handle_event(client.now, &client.kernel.catalog(), event);
+        client.kernel.release();
+        client.run();
+        assert!(client.receive::<FetchRequest>(7).is_some());
+        assert_eq!(reads(&client), before, "{woken:?}");
+        client.call(7, &session(id, 2, &[]));
+        assert_eq!(reads(&client), before + if woken.is_some() { 1 } else { 2 }, "{woken:?} needs a new watch");
+    }
+}
+
+#[test]
 fn no_batch_follows_a_batch_that_was_lost_with_its_shard() {
     let mut client = owned_by(Some(1));
     client.kernel.instead.push_back(Reply::Published(Err(PublishError::LogFailed)));

@@ -286,17 +286,26 @@ impl Running {
             match self.part_of(slot).and_then(|part| self.parts[part].read.as_mut()) {
                 Some(reading) => reading.woken = true,
                 None if self.turns.contains(&slot) => {}
-                None => self.turns.push_back(slot),
+                None => self.read_again(slot),
             }
         }
         self.advance(cx)
     }
 
-    /// Rereads every partition, because a shard has forgotten its watches.
+    /// Repeats the read of a partition whose watch has fired, or may be lost.
     ///
-    /// A fetch that waits only for its last reads leaves that to the next fetch. A read that gives up on an ownerless
-    /// shard also leads here, so two such shards would otherwise restart each other's reads, and no response would
-    /// leave until one of them had an owner.
+    /// A fetch that waits only for its last reads leaves that to the next fetch. Each read may wait for seconds if its
+    /// shard has no owner, and each lost owner asks for more reads. Failures in a row would otherwise hold the response
+    /// back without limit.
+    fn read_again(&mut self, slot: Slot) {
+        if self.expired || self.is_urgent {
+            self.session.enqueue(slot);
+        } else {
+            self.turns.push_back(slot);
+        }
+    }
+
+    /// Rereads every partition, because a shard has forgotten its watches.
     pub fn wake_all(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         let mut due: BTreeSet<Slot> = self.turns.iter().copied().collect();
         for reading in self.parts.iter_mut().filter_map(|part| part.read.as_mut()) {
@@ -304,11 +313,7 @@ impl Running {
             due.insert(reading.slot);
         }
         let stale: Vec<Slot> = self.session.slots().filter(|slot| !due.contains(slot)).collect();
-        if self.expired || self.is_urgent {
-            stale.into_iter().for_each(|slot| self.session.enqueue(slot));
-        } else {
-            self.turns.extend(stale);
-        }
+        stale.into_iter().for_each(|slot| self.read_again(slot));
         self.advance(cx)
     }
 
@@ -427,9 +432,10 @@ impl Running {
         if reading.woken {
             // The watch may have fired before or after this read, so the partition cannot count as caught up.
             // The watch may also be spent, so a fetch that keeps waiting must read again.
-            let keeps_waiting = !self.expired && self.bytes + found.bytes < self.min_bytes;
-            if found.bytes == 0 || is_gap || keeps_waiting {
+            if is_skipped {
                 self.turns.push_back(reading.slot);
+            } else if found.bytes == 0 || is_gap || self.bytes + found.bytes < self.min_bytes {
+                self.read_again(reading.slot);
             }
         } else if let Some(at) = found.caught_up_at {
             let caught_up = CaughtUp {
