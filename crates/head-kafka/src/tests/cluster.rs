@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeLogDirsRequest, FetchRequest, FindCoordinatorRequest, ListGroupsRequest,
     MetadataRequest, ProduceRequest, ProduceResponse,
 };
-use kernel::api::error::{CoordinatorError, PublishError};
+use kernel::api::error::{CoordinatorError, PublishError, ReadError};
 use kernel::{Command, Reply};
 use model::batch::{NewRecord, Numbering, build};
 use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};
@@ -179,6 +179,22 @@ fn an_overdue_fetch_repeats_no_read_whatever_has_woken_a_partition() {
         assert_eq!(reads(&client), before, "{woken:?}");
         client.call(7, &session(id, 2, &[]));
         assert_eq!(reads(&client), before + if woken.is_some() { 1 } else { 2 }, "{woken:?} needs a new watch");
+    }
+}
+
+#[test]
+fn a_read_without_an_owner_leaves_the_later_waves_to_the_next_fetch() {
+    let wants = &[(0, 0), (1, 0), (2, 0)];
+    for has_session in [false, true] {
+        let mut client = Client::with_topic("t", 3);
+        client.produce("t", 2, &["a"]);
+        client.kernel.instead.push_back(Reply::Read(Err(ReadError::NotOwner)));
+        // The limit of one partition fills the response, so each wave has one read.
+        let first = if has_session { session(0, 0, wants) } else { fetch(wants) };
+        let answer = client.call(7, &first.with_max_bytes(1 << 20).with_max_wait_ms(500));
+        assert_eq!((answer.responses[0].partitions[0].error_code, reads(&client)), (NOT_LEADER, 1));
+        let next = if has_session { session(answer.session_id, 1, &[]) } else { fetch(wants) };
+        assert!(rows(&client.call(7, &next.with_max_bytes(1 << 20))).contains(&row(2, &["a"])));
     }
 }
 

@@ -55,6 +55,8 @@ pub struct Running {
     bytes_reserved: usize,
     /// A partition has an error or a gateway, of which the client must hear at once.
     is_urgent: bool,
+    /// A read has given up on a shard without an owner. Each further wave could wait as long, so none starts.
+    has_missed_owner: bool,
     expired: bool,
     /// The fetch has sent its only read of `__consumer_offsets`.
     has_read_commits: bool,
@@ -144,6 +146,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Started<Running> {
         bytes: 0,
         bytes_reserved: 0,
         is_urgent: false,
+        has_missed_owner: false,
         expired: request.max_wait_ms <= 0,
         has_read_commits: false,
     };
@@ -327,6 +330,7 @@ impl Running {
             Ok(reply) => self.accept_read(cx, &reading, reply),
             Err(error) => {
                 self.is_urgent = true;
+                self.has_missed_owner |= error == ReadError::NotOwner;
                 let code = errors::read(&error);
                 PartResult::Failed(if self.session.by_id { errors::by_id(code) } else { code }, None)
             }
@@ -470,7 +474,7 @@ impl Running {
     fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         let mut last = None;
         while let Some(slot) = self.turns.front().copied() {
-            if self.bytes > 0 && self.bytes >= self.bytes_max {
+            if self.has_missed_owner || (self.bytes > 0 && self.bytes >= self.bytes_max) {
                 break;
             }
             if !self.ask(cx, slot, &mut last) {
