@@ -68,7 +68,7 @@ struct Stream {
     sent: VecDeque<(u64, Submitted)>,
     waiting: VecDeque<Submitted>,
     until_us: Option<u64>,
-    /// The time spent waiting for owners since an owner last sent this connection an event.
+    /// The time that a read has waited for owners, since an owner last sent this connection an event.
     waited_us: u64,
     /// The number of the first request, if the owner may know the connection.
     first_number: Option<u64>,

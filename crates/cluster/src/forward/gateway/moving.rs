@@ -115,7 +115,10 @@ impl ShardLane {
         for (until_us, connection) in std::mem::take(&mut self.deadlines) {
             let Some(stream) = self.streams.get_mut(&connection) else { continue };
             stream.until_us = None;
-            stream.waited_us = now.mono_us_after_ms(port.config.wait_ms_max).saturating_sub(until_us);
+            // Only a read can come to wait again. Its reply resets the time, which would otherwise stay for hours.
+            let has_read = stream.waiting.iter().any(|next| only_reads(&next.command));
+            let waited_us = now.mono_us_after_ms(port.config.wait_ms_max).saturating_sub(until_us);
+            stream.waited_us = if has_read { waited_us } else { 0 };
             for submitted in std::mem::take(&mut stream.waiting) {
                 port.stats.waiting_bytes -= held_bytes(&submitted.command);
                 if !(submitted.is_last && planted(Bug::MovedConnectionNeverGone)) {
