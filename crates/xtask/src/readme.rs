@@ -78,7 +78,7 @@ const WORKER_USES: [&str; 4] = ["polylog sql", "polylog-sql", "polylog topic tab
 const CLUSTER_DEMO: &str = "cluster_demo.sh";
 /// A block with this program gets Flink's jars in `CLASSPATH`.
 const FLINK_DEMO: &str = "FlinkSql.java";
-/// A block with this text gets a Podman of its own, with the image of the last `cargo xtask release`.
+/// A block with this text gets a Podman of its own, with the image of the last release that was built.
 const PODMAN_USE: &str = "podman ";
 /// A block with one of these texts makes its page slow.
 const SLOW_USES: [&str; 5] = [FLINK_DEMO, PODMAN_USE, "daprd ", "go mod ", "spring-boot"];
@@ -394,7 +394,7 @@ fn image(workspace: &Workspace) -> Result<PathBuf, Missing> {
     if namespaces()?.contains(&"--user") {
         return Err(Missing::absent("a private Podman needs root"));
     }
-    let found = Artifacts::find(&workspace.target.join("artifacts")).map(|artifacts| artifacts.image);
+    let found = Artifacts::latest(workspace).map(|artifacts| artifacts.image);
     found.map_err(|why| Missing::absent(why).mended_by(Remedy::Command("cargo xtask release")))
 }
 

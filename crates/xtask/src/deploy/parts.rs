@@ -109,6 +109,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         return Err("run this command as root: it creates namespaces and containers".to_owned());
     }
     let artifacts = match folder {
+        Some(_) if matches!(programs, Programs::Quick) => return Err("--artifacts builds nothing: omit --quick".into()),
         Some(folder) => Artifacts::find(folder)?,
         None => release::build(workspace, Architecture::HOST, programs)?,
     };

@@ -35,6 +35,11 @@ const TOOLS: [SystemProgram; 4] = [
     SystemProgram::new("buildah", "buildah"),
 ];
 
+/// The folder of a release's files, below the target directory.
+const FOLDER: &str = "artifacts";
+/// The files of [`Programs::Quick`] have the same names, and must never be published.
+const QUICK_FOLDER: &str = "test-artifacts";
+
 /// Where the programs of a release come from.
 pub enum Programs {
     /// The build that users get.
@@ -71,6 +76,16 @@ impl Artifacts {
             fs::metadata(file).map_err(at(file))?;
         }
         Ok(found)
+    }
+
+    /// The files of the last build for this machine, whether that build was quick or not.
+    ///
+    /// # Errors
+    /// No build has finished.
+    pub fn latest(workspace: &Workspace) -> Result<Artifacts, String> {
+        let [real, quick] = [FOLDER, QUICK_FOLDER].map(|folder| Artifacts::find(&workspace.target.join(folder)));
+        let built_at = |found: &Result<Artifacts, _>| fs::metadata(&found.as_ref().ok()?.image).ok()?.modified().ok();
+        if built_at(&quick) > built_at(&real) { quick } else { real }
     }
 }
 
@@ -113,6 +128,7 @@ pub fn build(workspace: &Workspace, architecture: Architecture, programs: Progra
     let list = dependencies::write_lists(workspace, architecture, &tree.join("share/doc/polylog"))?;
     image::add_base(workspace, architecture, &work)?;
 
+    let folder = workspace.target.join(if matches!(programs, Programs::Quick) { QUICK_FOLDER } else { FOLDER });
     let is_built_here = !matches!(programs, Programs::Finished(_));
     if is_built_here {
         toolchain = toolchain.with_old_glibc(workspace)?;
@@ -131,7 +147,6 @@ pub fn build(workspace: &Workspace, architecture: Architecture, programs: Progra
     // The builder's umask must not decide who can read an installed file.
     run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(&tree))?;
 
-    let folder = workspace.target.join("artifacts");
     let artifacts = Artifacts::named(&folder, architecture);
     let stem = stem(architecture);
     write(&folder.join(format!("{stem}-dependencies.txt")), &list)?;
