@@ -37,7 +37,7 @@ pub mod view;
 
 pub use flow::Flow;
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
-pub use outage::{is_outage, site_refusal};
+pub use outage::{IN_DOUBT, is_outage, site_refusal};
 pub use redirects::Redirects;
 pub use request_ids::RequestIds;
 pub use session::{Activity, CallId, Close, Event, Limits, Machine, Part, Served, Session, Stream, Submission};

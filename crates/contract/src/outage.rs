@@ -17,6 +17,11 @@ use kernel::mirror::MirrorError;
 use kernel::{Catalog, Reply};
 use model::NamespaceId;
 
+/// The reason for the client, if a reply is `LogFailed`.
+///
+/// A node also gives that reply for a shard whose owner has died, so the text must not blame the disk alone.
+pub const IN_DOUBT: &str = "a shard has lost its node or cannot write its log, so the outcome is unknown";
+
 /// True if a shard of a cluster could not serve the command. The command may or may not have had its effect.
 pub fn is_outage(catalog: &Catalog, reply: &Reply) -> bool {
     catalog.nodes().is_cluster() && is_unserved(reply)

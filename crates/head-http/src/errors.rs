@@ -141,7 +141,7 @@ fn no_owner() -> Refusal {
 }
 
 fn in_doubt() -> Refusal {
-    Kind::InDoubt.because("the shard lost its owner or its log, so the request may or may not have had its effect")
+    Kind::InDoubt.because(contract::IN_DOUBT)
 }
 
 fn overloaded(kind: Kind) -> Refusal {

@@ -76,6 +76,10 @@ impl Error {
         Error::NoTopic("(deleted)".to_owned())
     }
 
+    fn in_doubt() -> Error {
+        Error::Failed(contract::IN_DOUBT.to_owned())
+    }
+
     fn failed(cause: impl fmt::Debug) -> Error {
         Error::Failed(format!("the store failed: {cause:?}"))
     }
@@ -138,8 +142,8 @@ impl From<PublishError> for Error {
             | PublishError::Timestamp { .. }
             | PublishError::NotStored
             | PublishError::UnknownTransactionalId
-            | PublishError::NotInTransaction
-            | PublishError::LogFailed => Error::failed(error),
+            | PublishError::NotInTransaction => Error::failed(error),
+            PublishError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -173,7 +177,7 @@ impl From<DescribeError> for Error {
             DescribeError::NotFound => Error::deleted(),
             DescribeError::Denied => Error::denied(),
             DescribeError::NotOwner => Error::Busy,
-            DescribeError::LogFailed => Error::failed(error),
+            DescribeError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -188,7 +192,7 @@ impl From<DeclareError> for Error {
             DeclareError::Exists | DeclareError::Overloaded { .. } | DeclareError::NotOwner => Error::Busy,
             DeclareError::Full(full) => full.into(),
             DeclareError::StorageFull => Error::StorageFull,
-            DeclareError::LogFailed => Error::failed(error),
+            DeclareError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -205,7 +209,7 @@ impl From<AlterError> for Error {
             }
             AlterError::Full(full) => full.into(),
             AlterError::StorageFull => Error::StorageFull,
-            AlterError::LogFailed => Error::failed(error),
+            AlterError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -216,7 +220,7 @@ impl From<DeleteError> for Error {
             DeleteError::NotFound => Error::deleted(),
             DeleteError::Denied => Error::denied(),
             DeleteError::NotOwner => Error::Busy,
-            DeleteError::LogFailed => Error::failed(error),
+            DeleteError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -229,10 +233,10 @@ impl From<CoordinatorError> for Error {
             CoordinatorError::Invalid(rejection) => Error::IllegalMessage(rejection.to_string()),
             CoordinatorError::Full(full) => full.into(),
             CoordinatorError::StorageFull => Error::StorageFull,
-            CoordinatorError::NotFound
-            | CoordinatorError::TransactionalId(_)
-            | CoordinatorError::TooLarge
-            | CoordinatorError::LogFailed => Error::failed(error),
+            CoordinatorError::NotFound | CoordinatorError::TransactionalId(_) | CoordinatorError::TooLarge => {
+                Error::failed(error)
+            }
+            CoordinatorError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -245,9 +249,8 @@ impl From<LeaseError> for Error {
             LeaseError::Full(full) => full.into(),
             LeaseError::Invalid => Error::Invalid("the request names no group, or too many items".to_owned()),
             LeaseError::Overloaded | LeaseError::NotOwner => Error::Busy,
-            LeaseError::Unsupported | LeaseError::HasConsumers | LeaseError::Unreadable | LeaseError::LogFailed => {
-                Error::failed(error)
-            }
+            LeaseError::Unsupported | LeaseError::HasConsumers | LeaseError::Unreadable => Error::failed(error),
+            LeaseError::LogFailed => Error::in_doubt(),
         }
     }
 }
@@ -273,8 +276,8 @@ impl From<QueueError> for Error {
             | QueueError::ConsumerExists
             | QueueError::ConsumerExclusive
             | QueueError::TooCostly
-            | QueueError::LogFailed
             | QueueError::Unreadable => Error::failed(error),
+            QueueError::LogFailed => Error::in_doubt(),
         }
     }
 }

@@ -68,7 +68,7 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
         QueueError::TooCostly => Refusal::TooCostly,
         QueueError::TooLarge { bytes_max } => Refusal::TooMany { what: "octets per message", max: bytes_max as usize },
         QueueError::StorageFull => Refusal::StorageFull,
-        QueueError::LogFailed => Refusal::Internal { what: "the broker's log has failed" },
+        QueueError::LogFailed => Refusal::Internal { what: contract::IN_DOUBT },
         QueueError::Unreadable => Refusal::Internal { what: "the next message cannot be read" },
         QueueError::NotOwner => Refusal::NotOwner,
     }

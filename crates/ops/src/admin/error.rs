@@ -4,6 +4,7 @@
 //! Owns: the translation of the kernel's errors. Must not know: status codes and exit codes.
 
 use crate::text::counted;
+use contract::IN_DOUBT;
 use kernel::api::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, LocateError, PublishError, ReadError, TrimError,
 };
@@ -89,8 +90,6 @@ pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
 const OVERLOADED: &str = "a shard is overloaded";
 const STORAGE_FULL: &str = "the storage is full";
 const UNREADABLE: &str = "a read from the storage has failed";
-/// A node also answers `LogFailed` for a shard whose owner has died, so this text must not blame the disk alone.
-const LOG_FAILED: &str = "a shard has lost its node or cannot write its log, so the outcome is unknown";
 const NOT_OWNER: &str = "a shard or a partition is changing its node";
 const TRANSACTION_CHANGED: &str = "the transaction has ended, or has a newer producer";
 
@@ -132,7 +131,7 @@ impl From<QueueError> for AdminError {
             Full(full) => AdminError::conflict(full.to_string()),
             Overloaded { .. } => not_now(OVERLOADED),
             StorageFull => not_now(STORAGE_FULL),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             Unreadable => not_now(UNREADABLE),
             NotOwner => not_now(NOT_OWNER),
         }
@@ -159,7 +158,7 @@ impl From<DeclareError> for AdminError {
             Full(full) => AdminError::conflict(full.to_string()),
             Overloaded { .. } => not_now(OVERLOADED),
             StorageFull => not_now(STORAGE_FULL),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -180,7 +179,7 @@ impl From<AlterError> for AdminError {
             Full(full) => AdminError::conflict(full.to_string()),
             Overloaded { .. } => not_now(OVERLOADED),
             StorageFull => not_now(STORAGE_FULL),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -191,7 +190,7 @@ impl From<DeleteError> for AdminError {
         match error {
             DeleteError::NotFound => missing("topic"),
             DeleteError::Denied => denied("delete"),
-            DeleteError::LogFailed => not_now(LOG_FAILED),
+            DeleteError::LogFailed => not_now(IN_DOUBT),
             DeleteError::NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -203,7 +202,7 @@ impl From<TrimError> for AdminError {
             TrimError::NotFound => missing("partition"),
             TrimError::Denied => denied("trim"),
             TrimError::OutOfRange { high } => AdminError::invalid(format!("the partition ends at offset {}", high.0)),
-            TrimError::LogFailed => not_now(LOG_FAILED),
+            TrimError::LogFailed => not_now(IN_DOUBT),
             TrimError::NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -250,7 +249,7 @@ impl From<CoordinatorError> for AdminError {
             TransactionalId(_) => not_now(TRANSACTION_CHANGED),
             Overloaded { .. } => not_now(OVERLOADED),
             StorageFull => not_now(STORAGE_FULL),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -275,7 +274,7 @@ impl From<PublishError> for AdminError {
             ProducerFenced | NotInTransaction | UnknownTransactionalId => not_now(TRANSACTION_CHANGED),
             Overloaded { .. } => not_now(OVERLOADED),
             StorageFull => not_now(STORAGE_FULL),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             Epoch(_) | NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -305,7 +304,7 @@ impl From<LeaseError> for AdminError {
             Full(full) => AdminError::conflict(full.to_string()),
             Overloaded => not_now(OVERLOADED),
             Unreadable => not_now(UNREADABLE),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             NotOwner => not_now(NOT_OWNER),
         }
     }
@@ -323,7 +322,7 @@ impl From<TransactionError> for AdminError {
             Unconfirmed => not_now("a shard with the transaction's partitions does not answer"),
             Overloaded => not_now(OVERLOADED),
             StorageFull => not_now(STORAGE_FULL),
-            LogFailed => not_now(LOG_FAILED),
+            LogFailed => not_now(IN_DOUBT),
             NotOwner => not_now(NOT_OWNER),
         }
     }

@@ -301,7 +301,8 @@ impl Hook {
             LeaseError::Unsupported | LeaseError::Invalid => "its queue allows no timed leases",
             LeaseError::Denied => "its owner may not read its queue",
             LeaseError::Full(_) | LeaseError::Overloaded => "the shard has no room for its poll",
-            LeaseError::Unreadable | LeaseError::LogFailed => "the storage has failed",
+            LeaseError::Unreadable => "the storage has failed",
+            LeaseError::LogFailed => "its queue's shard has lost its node or cannot write its log",
             LeaseError::NotOwner => return,
         };
         self.memory.refused(

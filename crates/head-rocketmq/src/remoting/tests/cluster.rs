@@ -139,6 +139,8 @@ fn a_refused_send_goes_out_again_a_few_times_but_a_send_in_doubt_never_does() {
             let request_id = session.poll_command().unwrap().request_id;
             session.handle_event(now, catalog, Event::Reply(request_id, Reply::Published(Err(error.clone()))));
         }
-        assert_eq!((world.write(0, [])[0].code, world.stored("").as_str()), (response, stored));
+        let answer = world.write(0, []).remove(0);
+        assert_eq!((answer.code, world.stored("").as_str()), (response, stored));
+        assert_eq!(answer.remark.ends_with("the outcome is unknown"), error == PublishError::LogFailed);
     }
 }
