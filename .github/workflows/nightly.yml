@@ -8,7 +8,8 @@ permissions:
 concurrency: nightly
 jobs:
   nightly:
-    # A hosted runner ends a job after six hours. This runner is a disposable Debian machine with rustup, run as root.
+    # A hosted runner ends a job after six hours. This runner is a disposable Debian machine, run as root.
+    # It has rustup, and the nightly toolchain for the fuzzer.
     runs-on: [self-hosted, linux, x64]
     # The limits of the steps of `cargo xtask nightly` add up to less, and each step records its own result.
     timeout-minutes: 1800

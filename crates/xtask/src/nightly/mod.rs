@@ -52,6 +52,9 @@ impl Step {
 
 fn steps() -> Vec<Step> {
     let first = [
+        // These seconds are for each target, and follow a build with a sanitizer. This step installs cargo-fuzz.
+        // Without that tool, `test --full` skips checks and so cannot pass.
+        more(90, "fuzz", "--seconds", 120),
         step(120, "test --full"),
         // The later steps reuse this build, which takes 20 minutes on two idle cores.
         step(35, "sql"),
@@ -99,8 +102,6 @@ fn steps() -> Vec<Step> {
         step(10, "conformance dapr --release"),
         step(90, "conformance --cluster --release"),
         more(16, "torture soak", "--minutes", 12),
-        // These seconds are for each target, and follow a build with a sanitizer.
-        more(90, "fuzz", "--seconds", 120),
         // A mutant takes up to ten minutes, so each night tries a small new sample.
         more(100, "mutants --fresh", "--count", 8),
     ];
@@ -262,6 +263,13 @@ mod tests {
         for suite in suites.iter().filter(|suite| suite.long || suite.nightly) {
             assert!(whole.iter().any(|step| step.words.split(' ').any(|word| word == suite.name)), "{}", suite.name);
         }
+    }
+
+    #[test]
+    fn a_step_comes_after_the_step_that_provides_what_it_would_otherwise_skip() {
+        let position = |words: &str| steps().iter().position(|step| step.words == words).unwrap();
+        assert!(position("fuzz") < position("test --full"));
+        assert!(position("deployments --quick") < position("readme --release"));
     }
 
     #[test]
