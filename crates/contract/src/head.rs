@@ -167,6 +167,8 @@ pub struct NodeInfo {
     pub started_ms: u64,
     /// The storage is encrypted at rest.
     pub is_encrypted_at_rest: bool,
+    /// The value in effect of `memory.fetch_bytes_max`. `None` if the driver has no such budget.
+    pub fetch_memory_bytes_max: Option<u64>,
     /// `None` if no head of the node defines the arguments of queues.
     pub queue_arguments: Option<Arc<dyn QueueArguments>>,
 }

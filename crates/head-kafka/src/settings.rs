@@ -3,13 +3,16 @@
 
 use crate::coordinator::GroupSettings;
 use crate::{MetadataCache, ZoneReads};
-use contract::settings::{DAY, EXPIRES_DATA, GIB, GUARDS_ACCESS, KIB, Kind, NEW_CONNECTIONS, OWN_ADDRESS, Values};
+use contract::settings::{DAY, EXPIRES_DATA, GIB, GUARDS_ACCESS, KIB, Kind, MIB, NEW_CONNECTIONS, OWN_ADDRESS, Values};
 use contract::{NodeInfo, Volume};
 use core::net::SocketAddr;
 use std::sync::Arc;
 
 /// The protocol's name, under which the node table lists the addresses of this head.
 pub const PROTOCOL_NAME: &str = "kafka";
+/// The range of [`Settings::group_answer_bytes_max`].
+const GROUP_ANSWER_BYTES_MIN: u64 = 4 * MIB;
+const GROUP_ANSWER_BYTES_MAX: u64 = 64 * MIB;
 
 contract::declare_settings! {
     pub struct Declared;
@@ -138,6 +141,8 @@ pub struct Settings {
     pub unsent_bytes_max: usize,
     /// Cap on a fetch response, whatever the client requests. The first batch is always returned.
     pub fetch_bytes_max: u32,
+    /// A response about several groups takes no further group once its answers exceed this size.
+    pub group_answer_bytes_max: usize,
     /// Partitions that a connection tracks between fetches.
     pub fetch_session_partitions_max: usize,
     /// Leads consumers to a gateway in their zone.
@@ -182,6 +187,7 @@ impl Default for Settings {
             output_bytes_max: 64 * 1024,
             unsent_bytes_max: 1024 * 1024,
             fetch_bytes_max: 55 * 1024 * 1024,
+            group_answer_bytes_max: GROUP_ANSWER_BYTES_MAX as usize,
             fetch_session_partitions_max: 100_000,
             zone_reads_on: true,
             zone_replicas: false,
@@ -210,6 +216,7 @@ pub fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -
         inflight_bytes_max: declared.inflight_bytes_max as usize,
         inflight_requests_max: declared.inflight_requests_max as usize,
         fetch_bytes_max: declared.fetch_bytes_max as u32,
+        group_answer_bytes_max: group_answer_bytes_max(node),
         fetch_session_partitions_max: declared.fetch_session_partitions_max as usize,
         zone_reads_on: declared.zone_reads,
         zone_replicas: declared.zone_replicas,
@@ -225,6 +232,14 @@ pub fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -
         broker_config: broker_config(declared, values),
         ..Settings::default()
     }
+}
+
+/// A quarter of the node's fetch memory. That budget counts the coordinator's answers once, and lets one connection
+/// exceed it. The head has the same answers up to four times: as received, decoded, and twice while the buffer of the
+/// response grows. With the largest limit, one response would take half of a node of 512 MiB.
+fn group_answer_bytes_max(node: &NodeInfo) -> usize {
+    let quarter_bytes = node.fetch_memory_bytes_max.map_or(u64::MAX, |bytes_max| bytes_max / 4);
+    quarter_bytes.clamp(GROUP_ANSWER_BYTES_MIN, GROUP_ANSWER_BYTES_MAX) as usize
 }
 
 pub fn group_settings(declared: &Declared) -> GroupSettings {

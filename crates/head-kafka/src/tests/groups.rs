@@ -652,7 +652,7 @@ fn an_answer_about_many_groups_stops_growing() {
     let request = DescribeGroupsRequest::default().with_groups((0..1000).map(|_| text("g").into()).collect());
     let groups = client.call(6, &request).groups;
     let told = groups.iter().take_while(|group| group.error_code == 0).count();
-    assert!((13..=21).contains(&told), "{told} groups of 5 MiB");
+    assert_eq!(told, 13, "the 13th group of 5 MiB crosses 64 MiB, and the answers in flight are dropped");
     assert!(groups[told..].iter().all(|group| group.error_code == 44 && group.error_message.is_some()));
     client.kernel.instead.clear();
 
@@ -670,7 +670,7 @@ fn an_answer_about_many_groups_stops_growing() {
     let request = OffsetFetchRequest::default().with_groups((0..1000).map(|_| group()).collect());
     let groups = client.call(8, &request).groups;
     let told = groups.iter().take_while(|group| group.error_code == 0).count();
-    assert!((13..=21).contains(&told), "{told} groups of 5 MB");
+    assert_eq!(told, 14, "the 14th group of 5.1 MB crosses 64 MiB");
     assert!(groups[told..].iter().all(|group| group.error_code == 44));
 }
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Sends requests to the group coordinator, for one group or for several.
 //!
-//! Bounds: only a few coordinator requests are in flight at once. After the answers exceed [`ANSWER_BYTES_MAX`], the
-//! remaining groups fail with POLICY_VIOLATION. The coordinator's settings bound each single answer.
+//! Bounds: only a few coordinator requests are in flight at once. After the answers exceed
+//! [`crate::Settings::group_answer_bytes_max`], the remaining groups fail with POLICY_VIOLATION. The coordinator's
+//! settings bound each single answer.
 
 use crate::coordinator::messages::{Answer, Ask};
 use crate::wire::ErrorCode;
@@ -14,8 +15,6 @@ use std::collections::VecDeque;
 
 /// Coordinator requests in flight per client request.
 const IN_FLIGHT_MAX: usize = 8;
-/// Limit on the answers for one request. Answers already in flight may exceed it.
-const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The decoded reply of the group coordinator.
 pub enum GroupReply {
@@ -31,7 +30,10 @@ pub struct GroupRequests<'a> {
     /// Unsent requests, with each group's index in the client's request.
     waiting: VecDeque<(usize, Ask)>,
     in_flight: InFlight<usize>,
+    /// The groups whose answers arrived after the limit was reached.
+    dropped: Vec<usize>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 /// Sends one request at once. `ask` is dropped before the wait, because its texts pin the connection's input buffer,
@@ -65,15 +67,23 @@ impl GroupReply {
 }
 
 impl<'a> GroupRequests<'a> {
-    /// Queues one coordinator request per group, in order.
-    pub fn new(task: &'a Task, asks: impl IntoIterator<Item = Ask>) -> GroupRequests<'a> {
-        GroupRequests { task, waiting: (0..).zip(asks).collect(), in_flight: InFlight::new(task), bytes: 0 }
+    /// Queues one coordinator request per group, in order. The caller gets at most `bytes_max` of answers, and the one
+    /// answer that crosses this limit.
+    pub fn new(task: &'a Task, asks: impl IntoIterator<Item = Ask>, bytes_max: usize) -> GroupRequests<'a> {
+        let waiting = (0..).zip(asks).collect();
+        GroupRequests { task, waiting, in_flight: InFlight::new(task), dropped: Vec::new(), bytes: 0, bytes_max }
     }
 
     /// Fills the window, and waits for any reply. Returns the reply with its group's index, or `None` at the end.
     pub async fn next_reply(&mut self) -> Option<(usize, GroupReply)> {
-        while self.bytes <= ANSWER_BYTES_MAX
-            && self.in_flight.count() < IN_FLIGHT_MAX
+        if self.bytes > self.bytes_max {
+            // One answer can take megabytes, so the answers in flight could multiply the limit.
+            while let Some((at, _)) = self.in_flight.next_reply().await {
+                self.dropped.push(at);
+            }
+            return None;
+        }
+        while self.in_flight.count() < IN_FLIGHT_MAX
             && let Some((at, ask)) = self.waiting.pop_front()
         {
             let (shard, command) = map::ask(&self.task.catalog(), &self.task.ctx, &ask);
@@ -88,6 +98,6 @@ impl<'a> GroupRequests<'a> {
 
     /// After the last reply: the indexes of the groups that were left out because the answers grew too large.
     pub fn over_limit(self) -> impl Iterator<Item = usize> {
-        self.waiting.into_iter().map(|(at, _)| at)
+        self.dropped.into_iter().chain(self.waiting.into_iter().map(|(at, _)| at))
     }
 }

@@ -16,7 +16,7 @@ use kernel::auth::Action;
 
 pub async fn run(task: VerbTask, request: ConsumerGroupDescribeRequest) -> Finish {
     let asks = request.group_ids.iter().map(|group| Ask::DescribeConsumers(Describe { group: group.clone() }));
-    let mut requests = GroupRequests::new(&task, asks);
+    let mut requests = GroupRequests::new(&task, asks, task.settings.group_answer_bytes_max);
     let blank = |id| DescribedConsumerGroup::blank(id, ErrorCode::None, None);
     let mut groups: Vec<_> = request.group_ids.into_iter().map(blank).collect();
     while let Some((at, reply)) = requests.next_reply().await {

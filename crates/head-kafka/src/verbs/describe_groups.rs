@@ -14,7 +14,7 @@ use crate::{acl, errors};
 
 pub async fn run(task: VerbTask, request: DescribeGroupsRequest) -> Finish {
     let asks = request.groups.iter().map(|group| Ask::Describe(Describe { group: group.clone() }));
-    let mut requests = GroupRequests::new(&task, asks);
+    let mut requests = GroupRequests::new(&task, asks, task.settings.group_answer_bytes_max);
     let mut groups: Vec<_> = request.groups.into_iter().map(|group_id| nothing(group_id, 0, None)).collect();
     while let Some((at, reply)) = requests.next_reply().await {
         let group = &mut groups[at];

@@ -59,7 +59,7 @@ pub async fn run(task: VerbTask, request: OffsetFetchRequest) -> Finish {
     };
     let (mut groups, asks): (Vec<Group>, Vec<Ask>) =
         requested.into_iter().map(|group| ask(&task, group, request.require_stable)).unzip();
-    let mut requests = GroupRequests::new(&task, asks);
+    let mut requests = GroupRequests::new(&task, asks, task.settings.group_answer_bytes_max);
     while let Some((at, reply)) = requests.next_reply().await {
         let group = &mut groups[at];
         match reply {

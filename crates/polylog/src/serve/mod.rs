@@ -335,6 +335,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
         has_bucket: !settings.bucket_url.is_empty(),
         started_ms: Clock::start().now().wall_ms,
         is_encrypted_at_rest: storage.encryption.cipher.is_on(),
+        fetch_memory_bytes_max: Some(budget::divide(settings).limits.fetch_bytes_max),
         queue_arguments: heads::TABLE.iter().find_map(|row| (row.head.queue_arguments)()),
         ..NodeInfo::default()
     };

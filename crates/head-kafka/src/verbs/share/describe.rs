@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ShareGroupDescribe: the members of share groups.
 //!
-//! Bound: once the descriptions exceed [`ANSWER_BYTES_MAX`], the remaining groups get POLICY_VIOLATION.
+//! Bound: once the descriptions exceed [`crate::Settings::group_answer_bytes_max`], the remaining groups get
+//! POLICY_VIOLATION.
 
 use crate::acl;
 use crate::coordinator::messages::{Answer, Ask, NamedGroup};
@@ -15,13 +16,11 @@ use crate::wire::{ErrorCode, Field, Format, Text, Writer};
 use contract::tasks::Task;
 use kernel::auth::Action;
 
-const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
-
 pub async fn run(task: VerbTask, request: ShareGroupDescribeRequest) -> Finish {
     let mut groups = Vec::new();
     let mut bytes = 0;
     for id in request.group_ids {
-        let mut group = if bytes > ANSWER_BYTES_MAX {
+        let mut group = if bytes > task.settings.group_answer_bytes_max {
             let message = "The response is full; describe fewer groups per request.";
             DescribedShareGroup::refused(id, ErrorCode::PolicyViolation, message)
         } else {

@@ -113,8 +113,9 @@ pub async fn await_old_rules(task: &Task, groups: Vec<Text>) {
     let due_us = task.now().mono_us_after_ms(RULES_AGE_MAX_MS + RULES_WAIT_MS);
     // Unchecked: the caller may change these groups, and learns nothing of the answers.
     let broker = task.as_system();
-    let mut requests =
-        asks::GroupRequests::new(&broker, groups.into_iter().map(|group| Ask::ShareRules(NamedGroup { group })));
+    let lookups = groups.into_iter().map(|group| Ask::ShareRules(NamedGroup { group }));
+    // This function keeps no answer, and must not skip a group.
+    let mut requests = asks::GroupRequests::new(&broker, lookups, usize::MAX);
     while let Some((_, reply)) = requests.next_reply().await {
         if !matches!(reply, asks::GroupReply::Answer(Answer::ShareRules(rules)) if !rules.exists) {
             return task.sleep_until(due_us).await;

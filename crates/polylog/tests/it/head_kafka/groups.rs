@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Consumer groups against the real binary: state survives a kill, and pending joins do not block a close.
+//! Consumer groups against the real binary: state survives a kill, pending joins do not block a close, and a response
+//! about many groups fits the node's memory.
 
 use crate::support::kafka_client::Client;
 use crate::support::process::{LONG, Node, TestDir};
@@ -92,6 +93,25 @@ fn members_and_committed_offsets_outlive_a_kill_and_a_clean_stop() {
         let group = client.call(0, &request).groups.remove(0);
         assert_eq!((group.group_state.as_str(), group.members[0].client_host.as_str()), ("Stable", "/127.0.0.1"));
     }
+}
+
+#[test]
+fn a_description_of_many_groups_takes_a_quarter_of_the_fetch_memory() {
+    const POLICY_VIOLATION: i16 = 44;
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_MEMORY_FETCH_BYTES_MAX", "32MiB")]);
+    let mut client = Client::connect(node.kafka);
+    let mut join = join();
+    join.protocols[0].metadata = vec![0; 1_000_000].into();
+    let joined = client.call(2, &join);
+    let sync = SyncGroupRequest::default().with_group_id(text("g").into()).with_generation_id(1);
+    assert_eq!(client.call(0, &sync.with_member_id(joined.member_id)).error_code, 0);
+
+    let request = DescribeGroupsRequest::default().with_groups(vec![text("g").into(); 40]);
+    let groups = client.call(0, &request).groups;
+    let count = |error_code| groups.iter().filter(|group| group.error_code == error_code).count();
+    // The ninth description of 1 MB crosses 8 MiB.
+    assert_eq!((count(0), count(POLICY_VIOLATION)), (9, 31));
 }
 
 #[test]
