@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The RocketMQ and MQTT waves. Each wave gets its own broker, because most leave state that fills a quota.
+//! The waves that get a broker of their own. Most of them leave state that fills a quota.
 //!
 //! Owns: the waves' requests and counts. Must not know: the broker's defences.
 //!
@@ -7,7 +7,7 @@
 
 use super::arena::Arena;
 use super::cap::MemoryCap;
-use super::mob::{Attack, Identity, Pace};
+use super::mob::{Attack, Identity, Mob, Pace};
 use super::{FloodPlan, bystanders, words};
 use rig::http;
 use rig::samples::{OWNER, Wire};
@@ -18,6 +18,7 @@ type Run = fn(&mut Arena<'_>) -> Result<(), String>;
 
 /// Each wave's name, the objects that the wave needs, and the attack.
 const WAVES: &[(&str, &str, Run)] = &[
+    ("vanishing-crowd", "wide offsets", vanishing_crowd),
     ("rocketmq-half-sent", "", unfinished_frames),
     ("rocketmq-searches", "keyed", searches),
     ("rocketmq-send-backs", "keyed", send_backs),
@@ -50,6 +51,16 @@ pub fn run(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Str
         }
     }
     Ok(good)
+}
+
+/// 1,000 connections wait for fetch memory, each for an answer of 4 MB, and are then reset together. Each connection
+/// that ends passes its memory to the next one. The outcome depends on a race between threads, hence the rounds.
+fn vanishing_crowd(arena: &mut Arena<'_>) -> Result<(), String> {
+    for _ in 0..4 {
+        drop(arena.endure([arena.attack(Wire::Kafka, "9 v5 'own-offsets -1", 1000)])?);
+        arena.hold(&mut Mob::new(arena.listeners), ANSWER_TIME_MAX)?;
+    }
+    Ok(())
 }
 
 /// Unauthenticated clients hold large unfinished frames, and send just enough to count as alive.

@@ -60,6 +60,8 @@ const PARTITIONS_PER_MAIL: usize = 8;
 const MAILBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The same for the items of a shard that stands still, where the commands of closed connections pile up.
 const STILL_MAIL_MAX: usize = 65_536;
+/// No shard gives a demand this number. A shard ends a reservation for an unknown demand, and resumes no work.
+const NO_DEMAND: u64 = u64::MAX;
 
 /// An input for a shard.
 #[derive(Debug)]
@@ -155,6 +157,26 @@ fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
         mails.extend(mailbox.pop_front());
         if left == 0 {
             break;
+        }
+    }
+}
+
+/// Keeps a shard from building answers for the connections that end within this turn.
+///
+/// A connection that ends frees its fetch memory at once, while its `Command::Reserved` may still wait in the mailbox.
+/// The next connection in line then reserves the same bytes. When a crowd disconnects, one turn can thus hold a hundred
+/// reservations of the same memory, and all their answers would exist together until the turn ends. The reservations
+/// that remain were all valid at one instant, so they fit the budget.
+fn void_reservations_of_ended_connections(mails: &mut [Mail]) {
+    let mut ended = BTreeSet::new();
+    for mail in mails.iter_mut().rev() {
+        match mail {
+            Mail::Command { ctx, command: Command::Gone, .. } => _ = ended.insert(ctx.connection),
+            // The command stays, because a peer that has forwarded it waits for the reply.
+            Mail::Command { ctx, command: Command::Reserved { demand, .. }, .. } if ended.contains(&ctx.connection) => {
+                *demand = NO_DEMAND;
+            }
+            _ => {}
         }
     }
 }
@@ -481,6 +503,7 @@ impl ShardMailbox {
             }
             take_turn(&mut mailbox, mails);
             drop(mailbox);
+            void_reservations_of_ended_connections(mails);
             // A time from before a command's arrival would end that command's delay or lease early.
             let now = node.clock.now();
             shard.set_spare_bytes(node.spare_bytes());
@@ -832,6 +855,24 @@ pub mod tests {
         send_to_back(&mut mailbox, &ctx(Some("eve"), 1));
         let request_id = |mail: &Mail| if let Mail::Command { request_id, .. } = mail { request_id.0 } else { 6 };
         assert_eq!(mailbox.iter().map(request_id).collect::<Vec<_>>(), [2, 4, 6, 0, 1, 3, 5]);
+    }
+
+    #[test]
+    fn a_reservation_resumes_no_work_if_its_connection_ends_in_the_same_turn() {
+        let mail = |(connection, command)| {
+            let connection = ConnectionId(connection);
+            let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, connection };
+            Mail::Command { ctx: Arc::new(ctx), request_id: RequestId(1), command }
+        };
+        let reserved = |demand| Command::Reserved { demand, bytes: 4_000_000 };
+        let commands = [(1, reserved(1)), (2, reserved(2)), (1, reserved(3)), (1, Command::Gone), (3, reserved(4))];
+        let mut mails = commands.map(mail);
+        void_reservations_of_ended_connections(&mut mails);
+        let demand = |mail: &Mail| match mail {
+            Mail::Command { command: Command::Reserved { demand, .. }, .. } => Some(*demand),
+            _ => None,
+        };
+        assert_eq!(mails.iter().filter_map(demand).collect::<Vec<_>>(), [NO_DEMAND, 2, NO_DEMAND, 4]);
     }
 
     #[test]
