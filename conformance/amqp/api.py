@@ -3,7 +3,6 @@
 
 import base64
 import json
-import socket
 import urllib.error
 import urllib.request
 
@@ -11,14 +10,13 @@ import cluster
 from brokers import Polylog, RabbitMq
 from case import Skip, expect
 from node_process import DIRECT
+from ports import free_port
 
 ANSWER_S_MAX = 60
 
 
 def managed_rabbitmq():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
-    return RabbitMq({"management": port})
+    return RabbitMq({"management": free_port()})
 
 
 def managed_broker(shared):

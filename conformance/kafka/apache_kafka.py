@@ -10,12 +10,12 @@ sessions, no initial rebalance delay, prompt timeouts of transactions, ACL reque
 
 import base64
 import os
-import socket
 import subprocess
 
 from broker import Served
 from case import expect, until
 from group_wire import GroupWire
+from ports import free_port
 
 VERSION = "4.4.0"
 READY_S_MAX = 120
@@ -108,9 +108,3 @@ class ApacheKafka(Served):
                 return wire.find_coordinator("ready") == 0
         except (OSError, AssertionError):
             return False
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]

@@ -18,12 +18,12 @@ import urllib.request
 
 import confluent_kafka
 
-from apache_kafka import free_port
 from broker import Broker
 from case import ALONE, Case, Refused, Skip, equal, expect
 from compacted import SOON
 from connect import MIRROR, QUICK, STRING, Pipe, Process, Worker, folder, mirror_properties, write_properties
 from node_process import DIRECT
+from ports import free_port
 from transaction_cases import EVERY, shard_counts
 from transaction_wire import RawWriter, TransactionWire
 

@@ -17,9 +17,10 @@ import tempfile
 import time
 import urllib.request
 
-from apache_kafka import ApacheKafka, free_port
+from apache_kafka import ApacheKafka
 from broker import Broker, Served
 from case import equal
+from ports import free_port
 from wire import Wire
 
 ISSUER = "https://issuer.example"

@@ -4,13 +4,13 @@
 import os
 import pwd
 import shutil
-import socket
 import subprocess
 import tempfile
 
 from broker import Broker, Served
 from case import Skip, until
 from node_process import READY_S_MAX
+from ports import free_port
 
 KEYS = os.path.normpath(os.path.join(os.path.abspath(__file__), "../../../crates/polylog/tests/it/testdata/tls"))
 CA = os.path.join(KEYS, "ca.pem")
@@ -73,8 +73,3 @@ class Mosquitto(Served):
 
     def port(self, transport="tcp"):
         return self.ports[transport]
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]

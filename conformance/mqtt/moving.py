@@ -13,10 +13,11 @@ import time
 
 import paho.mqtt.client as paho
 import paho_loop
-from brokers import Mosquitto, Polylog, free_port, written
+from brokers import Mosquitto, Polylog, written
 from case import equal, expect, until
 from cluster import needs_one_node
 from link import WAIT_S_MAX, Link
+from ports import free_port
 
 CONFLICT = ("differs", "retained messages", None)
 LOST_THERE = ("lost", "messages from the other broker", None)

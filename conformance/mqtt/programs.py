@@ -12,10 +12,11 @@ import tempfile
 import threading
 
 from broker import Served
-from brokers import CA, Mosquitto, free_port
+from brokers import CA, Mosquitto
 from case import equal, expect
 from client import Client
 from paho_client import Paho
+from ports import free_port
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RUN_S_MAX = 120

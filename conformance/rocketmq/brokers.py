@@ -6,24 +6,19 @@ Both check half messages every second. Apache also gets the switches for the fea
 With `admin`, a pair of name and secret, a broker demands signatures and has that one user.
 """
 
-import contextlib
-import itertools
 import json
 import os
-import random
-import socket
 import subprocess
 
 import cluster
 from broker import Broker, Served
 from case import expect, until
+from ports import free_port
 from wire import AUTH_CREATE_USER, Wire
 
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]
 ADMIN = ("admin", "admin-secret")
 READY_S_MAX = 180
-# The nodes of a cluster choose their ports before any of them binds one, so the choices must not overlap.
-PORTS = itertools.cycle(random.sample(range(20_000, 30_000, 4), 2_500))
 
 
 class Polylog(Broker):
@@ -42,7 +37,8 @@ class Polylog(Broker):
 
     def node_settings(self):
         """Old clients subtract 2 from the port of each node."""
-        return usual_ports()
+        port = free_port()
+        return {"rocketmq.bind": f"127.0.0.1:{port}", "rocketmq.vip_bind": f"127.0.0.1:{port - 2}"}
 
     @property
     def address_list(self):
@@ -67,7 +63,7 @@ class Apache(Served):
 
     def __init__(self, settings=None, admin=None):
         super().__init__({**(secured(*admin) if admin else {}), **(settings or {})})
-        self.ports = dict(zip(["names", "broker", "replicas", "grpc", "proxy"], free_ports(5)))
+        self.ports = {name: free_port() for name in ("names", "broker", "replicas", "grpc", "proxy")}
         self.host_port = ("127.0.0.1", self.ports["names"])
         self.broker_address, self.grpc_address = (f"127.0.0.1:{self.ports[name]}" for name in ("broker", "grpc"))
         # One name server and one proxy stand for two.
@@ -169,18 +165,3 @@ def accepts(address):
             return True
     except OSError:
         return False
-
-
-def usual_ports():
-    """Two free ports with the distance of 9876 and 9874. They lie below the range from which the system picks."""
-    for port in itertools.islice(PORTS, 100):
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            socket.create_server(("127.0.0.1", port - 2)).close()
-            return {"rocketmq.bind": f"127.0.0.1:{port}", "rocketmq.vip_bind": f"127.0.0.1:{port - 2}"}
-    raise AssertionError("no two ports are free")
-
-
-def free_ports(count):
-    """Apache cannot report an ephemeral port, so it gets ports that were just free."""
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]

@@ -12,9 +12,10 @@ import time
 import zlib
 from typing import NamedTuple
 
-from brokers import ADMIN, READY_S_MAX, Apache, Polylog, accepts, free_ports, lines
+from brokers import ADMIN, READY_S_MAX, Apache, Polylog, accepts, lines
 from case import ALONE, Case, Refused, equal, until
 from link import Link
+from ports import free_port
 from wire import AUTH_CREATE_ACL, AUTH_CREATE_USER, Wire
 
 SEND, PULL, COMMITTED, COMMIT, SEND_BACK, GROUP_CONFIG, POP = 10, 11, 14, 15, 36, 352, 200_050
@@ -92,7 +93,8 @@ def pop(wire, count, invisible_ms):
 
 @contextlib.contextmanager
 def second_broker(source):
-    port, replicas = free_ports(2)
+    port = free_port()
+    replicas = free_port()
     own = {"brokerName": "broker-b", "listenPort": port, "haListenPort": replicas, "storePathRootDir": f"{source.data_dir}/b"}
     process = source.java("broker.BrokerStartup", "-c", source.file("b.conf", lines({**source.config(), **own})))
     try:

@@ -5,13 +5,13 @@ import glob
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 
 import psycopg
 
 from case import Skip, expect, until
+from ports import free_port
 from served import WAIT_S
 
 
@@ -35,8 +35,8 @@ class Postgres:
             shutil.chown(self.folder, "nobody")
             options["user"] = "nobody"
         subprocess.run([*create, "--locale=C", "--lc-ctype=C.UTF-8"], check=True, stdout=subprocess.DEVNULL, **options)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.host, self.port = free.getsockname()
+        self.host = "127.0.0.1"
+        self.port = free_port()
         usual = {"listen_addresses": self.host, "port": self.port, "unix_socket_directories": "", "fsync": "off", "timezone": "UTC"}
         flags = [f"--{name}={value}" for name, value in {**usual, **(settings or {})}.items()]
         with open(os.path.join(self.folder, "log"), "wb") as log:
