@@ -15,10 +15,14 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// An operation that never waits returns to its task after this time, so that a timeout or an eviction can end it.
+const TIME_SLICE: Duration = Duration::from_millis(20);
 
 /// Operations of different pools never wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,11 +72,53 @@ impl OperationPermit<'_> {
     }
 }
 
-/// Runs an operation. Another thread takes over the runtime's other tasks during each of the operation's steps, so a
-/// slow operation delays no health check and no new connection.
+/// Runs an operation. Another thread takes over the runtime's other tasks while the operation computes, so a slow
+/// operation delays no health check and no new connection.
+///
+/// Each such handover wakes a thread of tokio's blocking pool, or starts one if none is idle. A woken thread is not
+/// idle until it has had a processor, so on a busy machine a quick series of handovers starts a thread for each. An
+/// operation yields after every command to a shard. All steps that can follow each other at once therefore share one
+/// handover, and a wake-up that is meant for another future of the same task causes none.
 pub async fn aside<T>(operation: impl Future<Output = T>) -> T {
     let mut operation = pin!(operation);
-    poll_fn(|context| tokio::task::block_in_place(|| operation.as_mut().poll(context))).await
+    let wakeup = Arc::new(Wakeup { is_due: AtomicBool::new(true), task: Mutex::new(Waker::noop().clone()) });
+    let waker = Waker::from(wakeup.clone());
+    poll_fn(|context| {
+        wakeup.task.lock().clone_from(context.waker());
+        if !wakeup.take() {
+            return Poll::Pending;
+        }
+        tokio::task::block_in_place(|| {
+            let began = Instant::now();
+            loop {
+                let step = operation.as_mut().poll(&mut Context::from_waker(&waker));
+                if step.is_ready() || began.elapsed() >= TIME_SLICE || !wakeup.take() {
+                    return step;
+                }
+            }
+        })
+    })
+    .await
+}
+
+/// The waker of an operation in [`aside`]. It notes that the operation can go on, and wakes the operation's task.
+struct Wakeup {
+    is_due: AtomicBool,
+    task: Mutex<Waker>,
+}
+
+impl Wakeup {
+    fn take(&self) -> bool {
+        self.is_due.swap(false, Ordering::SeqCst)
+    }
+}
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Wakeup>) {
+        self.is_due.store(true, Ordering::SeqCst);
+        let task = self.task.lock().clone();
+        task.wake();
+    }
 }
 
 impl Pool {
@@ -130,7 +176,57 @@ impl Drop for OperationPermit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::task::{Context, Poll, Waker};
+    use tokio::task::yield_now;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn steps_that_follow_each_other_at_once_share_a_handover() {
+        let task = tokio::spawn(async {
+            let mut operation = pin!(aside(async {
+                for _ in 0..1000 {
+                    yield_now().await;
+                }
+            }));
+            let began = Instant::now();
+            let mut polls = 0;
+            poll_fn(|context| {
+                polls += 1;
+                operation.as_mut().poll(context)
+            })
+            .await;
+            assert!(TIME_SLICE * (polls - 1) <= began.elapsed(), "{polls} handovers in {:?}", began.elapsed());
+        });
+        task.await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_its_own_wakeup_continues_an_operation() {
+        let (sender, mut receiver) = tokio::sync::oneshot::channel();
+        let mut steps = 0;
+        let mut operation = Box::pin(aside(poll_fn(|context| {
+            steps += 1;
+            pin!(&mut receiver).poll(context)
+        })));
+        let context = &mut Context::from_waker(Waker::noop());
+        assert!((0..3).all(|_| operation.as_mut().poll(context).is_pending()));
+        // The wake-up must reach the task that polled last.
+        let sending = async {
+            yield_now().await;
+            tokio::spawn(async { sender.send(7) });
+        };
+        assert_eq!(tokio::join!(operation, sending).0, Ok(7));
+        assert_eq!(steps, 2);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_timeout_ends_an_operation_that_never_waits() {
+        let endless = aside(async {
+            let began = Instant::now();
+            while began.elapsed() < WAIT_MAX {
+                yield_now().await;
+            }
+        });
+        assert!(tokio::spawn(tokio::time::timeout(TIME_SLICE * 3, endless)).await.unwrap().is_err());
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn an_operation_that_computes_leaves_the_runtime_to_other_tasks() {

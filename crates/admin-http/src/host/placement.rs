@@ -26,12 +26,15 @@ pub async fn balance_partitions(node: Arc<Node>, host: Arc<dyn Host>) {
         if node.shards.layout().shard_count() < 2 {
             continue;
         }
-        for shard in tokio::task::block_in_place(|| runner.refresh()) {
-            if let Some(peers) = node.peers.get() {
-                peers.ask(move |members, now_us| members.handle_partition_move(now_us, shard)).await;
+        let step = async {
+            for shard in runner.refresh() {
+                if let Some(peers) = node.peers.get() {
+                    peers.ask(move |members, now_us| members.handle_partition_move(now_us, shard)).await;
+                }
             }
-        }
-        if let Err(error) = crate::turns::aside(runner.step()).await {
+            runner.step().await
+        };
+        if let Err(error) = crate::turns::aside(step).await {
             Requester::default().refused("the partition balancer", "storage", format_args!("waits: {error}"));
         }
     }

@@ -45,21 +45,26 @@ pub fn watch_directory(node: &Arc<Node>, mut disk: RealDisk, pause: Duration) {
     node.runtime.clone().spawn(async move {
         loop {
             tokio::time::sleep(pause).await;
-            // A failed node must leave its directory alone.
-            if !node.failure.happened()
-                && let Err(error) = tokio::task::block_in_place(|| node.encryption.keep(&node.metrics))
-            {
-                tracing::error!(error, "cannot put back the key ring, without which no data can be read");
-            }
-            for shard in (0..node.shards.len() as u32).map(ShardId) {
-                let needed = node.shards[shard.0 as usize].with(&node, Shard::inventory).unwrap_or_default();
-                match tokio::task::block_in_place(|| find_missing(&mut disk, shard, needed)) {
-                    Ok(missing) => report(&node, shard, missing),
-                    Err(error) => tracing::warn!(%shard, %error, "cannot list the segments and checkpoints"),
-                }
-            }
+            // One call for all shards. On a busy machine, each of many quick calls would start a thread.
+            tokio::task::block_in_place(|| check_directory(&node, &mut disk));
         }
     });
+}
+
+fn check_directory(node: &Arc<Node>, disk: &mut RealDisk) {
+    // A failed node must leave its directory alone.
+    if !node.failure.happened()
+        && let Err(error) = node.encryption.keep(&node.metrics)
+    {
+        tracing::error!(error, "cannot put back the key ring, without which no data can be read");
+    }
+    for shard in (0..node.shards.len() as u32).map(ShardId) {
+        let needed = node.shards[shard.0 as usize].with(node, Shard::inventory).unwrap_or_default();
+        match find_missing(disk, shard, needed) {
+            Ok(missing) => report(node, shard, missing),
+            Err(error) => tracing::warn!(%shard, %error, "cannot list the segments and checkpoints"),
+        }
+    }
 }
 
 /// Passes the blobs that a listing lacks to their shard, which may have deleted some of them meanwhile.
