@@ -75,10 +75,10 @@ impl OperationPermit<'_> {
 /// Runs an operation. Another thread takes over the runtime's other tasks while the operation computes, so a slow
 /// operation delays no health check and no new connection.
 ///
-/// Each such handover wakes a thread of tokio's blocking pool, or starts one if none is idle. A woken thread is not
-/// idle until it has had a processor, so on a busy machine a quick series of handovers starts a thread for each. An
-/// operation yields after every command to a shard. All steps that can follow each other at once therefore share one
-/// handover, and a wake-up that is meant for another future of the same task causes none.
+/// Each call of `block_in_place` wakes a thread of tokio's blocking pool, or starts one if none is idle. A woken thread
+/// is not idle again until it has had a processor, so on a busy machine a quick series of calls starts a thread for
+/// each. An operation yields after every command to a shard. All steps that can follow each other at once therefore
+/// share one call, and a wake-up that is meant for another future of the same task causes none.
 pub async fn aside<T>(operation: impl Future<Output = T>) -> T {
     let mut operation = pin!(operation);
     let wakeup = Arc::new(Wakeup { is_due: AtomicBool::new(true), task: Mutex::new(Waker::noop().clone()) });
@@ -179,7 +179,7 @@ mod tests {
     use tokio::task::yield_now;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn steps_that_follow_each_other_at_once_share_a_handover() {
+    async fn steps_that_follow_each_other_at_once_share_one_blocking_call() {
         let task = tokio::spawn(async {
             let mut operation = pin!(aside(async {
                 for _ in 0..1000 {
@@ -193,7 +193,7 @@ mod tests {
                 operation.as_mut().poll(context)
             })
             .await;
-            assert!(TIME_SLICE * (polls - 1) <= began.elapsed(), "{polls} handovers in {:?}", began.elapsed());
+            assert!(TIME_SLICE * (polls - 1) <= began.elapsed(), "{polls} calls in {:?}", began.elapsed());
         });
         task.await.unwrap();
     }
