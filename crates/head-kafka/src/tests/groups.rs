@@ -2,10 +2,11 @@
 //! End-to-end group tests against real shards: responses in each version, state across restarts, and invalid requests.
 
 use super::client::{CLIENT_HOST, Client, text};
+use crate::Settings;
 use crate::coordinator::messages::{
     self, Answer, Described, DescribedMember, FetchedOffsets, OffsetOfPartition, OffsetsOfTopic,
 };
-use crate::wire::messages::{offset_commit, offset_fetch};
+use crate::wire::messages::{offset_commit, offset_fetch, share_group_offsets};
 use crate::wire::{ApiKey, Text};
 use bytes::{BufMut, Bytes, BytesMut};
 use contract::Session;
@@ -672,6 +673,32 @@ fn an_answer_about_many_groups_stops_growing() {
     let told = groups.iter().take_while(|group| group.error_code == 0).count();
     assert_eq!(told, 14, "the 14th group of 5.1 MB crosses 64 MiB");
     assert!(groups[told..].iter().all(|group| group.error_code == 44));
+}
+
+#[test]
+fn the_names_of_topics_count_in_a_response_with_the_offsets_of_many_groups() {
+    use share_group_offsets::*;
+    let name = "t".repeat(249);
+    let mut client = Client::with(Settings { group_answer_bytes_max: 4 * name.len(), ..Settings::default() });
+    client.make_topic(&name, 1);
+    let check = |error_codes: Vec<i16>| {
+        let told = error_codes.iter().take_while(|code| **code == 0).count();
+        assert!((2..=5).contains(&told) && error_codes[told..].iter().all(|code| *code == 44), "{error_codes:?}");
+    };
+
+    assert_eq!(commit(&mut client, VERSION_SETS[4], "g", (-1, ""), &[(&name, 0, 0)]), [0]);
+    let group = OffsetFetchRequestGroup::default().with_group_id(text("g").into()).with_topics(None);
+    let groups = client.call(8, &OffsetFetchRequest::default().with_groups(vec![group; 40])).groups;
+    check(groups.iter().map(|group| group.error_code).collect());
+
+    let partitions = vec![AlterPartition { partition_index: 0, start_offset: 0 }];
+    let topics = vec![AlterTopic { topic_name: name.into(), partitions }];
+    let request = AlterShareGroupOffsetsRequest { group_id: "s".into(), topics };
+    let _: AlterShareGroupOffsetsResponse = client.call_own(ApiKey::AlterShareGroupOffsets, 0, &request);
+    let groups = (0..40).map(|_| WantedGroup { group_id: "s".into(), topics: None }).collect();
+    let response: DescribeShareGroupOffsetsResponse =
+        client.call_own(ApiKey::DescribeShareGroupOffsets, 1, &DescribeShareGroupOffsetsRequest { groups });
+    check(response.groups.iter().map(|group| group.error_code).collect());
 }
 
 #[test]

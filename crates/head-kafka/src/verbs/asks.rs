@@ -91,9 +91,14 @@ impl<'a> GroupRequests<'a> {
         }
         let (at, reply) = self.in_flight.next_reply().await?;
         if let Reply::Coordinated(Ok(answer)) = &reply {
-            self.bytes = self.bytes.saturating_add(answer.len());
+            self.charge(answer.len());
         }
         Some((at, GroupReply::decode(reply)))
+    }
+
+    /// Counts memory that the response takes beyond the coordinator's answers.
+    pub fn charge(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_add(bytes);
     }
 
     /// After the last reply: the indexes of the groups that were left out because the answers grew too large.

@@ -64,7 +64,9 @@ pub async fn run(task: VerbTask, request: OffsetFetchRequest) -> Finish {
         let group = &mut groups[at];
         match reply {
             GroupReply::Answer(Answer::FetchedOffsets(fetched)) if fetched.error_code == 0 => {
-                group.fill(&task, fetched)
+                group.fill(&task, fetched);
+                // The coordinator's answer has only the ids of the topics, and a name can be fifteen times as long.
+                requests.charge(group.topics.iter().map(|topic| size_of_val(topic) + topic.name.as_str().len()).sum());
             }
             GroupReply::Answer(Answer::FetchedOffsets(fetched)) => group.refuse(fetched.error_code),
             GroupReply::Failed(error) => group.refuse(errors::coordinator(&error).number()),

@@ -4,7 +4,8 @@
 //! A ledger's floor is the partition's start offset, and its unsettled records are the lag. A change needs a group
 //! without members. A member that joins during a change loses at most its locks.
 //!
-//! Bound: a description ends after [`PARTITIONS_MAX`] partitions, and further groups get POLICY_VIOLATION.
+//! Bound: a description ends after [`PARTITIONS_MAX`] partitions, or when its topics and their names exceed
+//! [`crate::Settings::group_answer_bytes_max`]. Further groups get POLICY_VIOLATION.
 
 use super::opening::Opener;
 use super::session::spelled;
@@ -59,10 +60,11 @@ pub async fn on_all_shards(task: &Task, group: &Text, action: LedgerAction) -> R
 pub async fn describe(task: VerbTask, request: DescribeShareGroupOffsetsRequest) -> Finish {
     let mut groups = Vec::new();
     let mut partition_count = 0;
+    let mut topic_bytes = 0;
     for WantedGroup { group_id, topics } in request.groups {
         let described = if !task.ctx.may_group(group_id.as_str(), Action::Describe) {
             Err(Refusal::new(ErrorCode::GroupAuthorizationFailed, ""))
-        } else if partition_count > PARTITIONS_MAX {
+        } else if partition_count > PARTITIONS_MAX || topic_bytes > task.settings.group_answer_bytes_max {
             Err(Refusal::new(ErrorCode::PolicyViolation, "The response is full; describe fewer groups per request."))
         } else {
             on_all_shards(&task, &group_id, DESCRIBE).await
@@ -70,6 +72,7 @@ pub async fn describe(task: VerbTask, request: DescribeShareGroupOffsetsRequest)
         // An unknown group costs a command too.
         partition_count += 1 + described.iter().flat_map(Ledgers::values).map(BTreeMap::len).sum::<usize>();
         let topics = described.as_ref().map(|ledgers| offsets_of(&task, ledgers, topics)).unwrap_or_default();
+        topic_bytes += topics.iter().map(|topic| size_of_val(topic) + topic.topic_name.as_str().len()).sum::<usize>();
         let (error_code, error_message) = spelled(described.map(drop));
         groups.push(OffsetsOfGroup { group_id, topics, error_code, error_message });
     }
