@@ -129,6 +129,31 @@ fn a_connection_that_leaves_gets_its_replies_and_keeps_no_demand() {
 }
 
 #[test]
+fn a_connection_that_leaves_during_a_slow_sync_leaves_no_report_behind() {
+    let (mut system, _) = filled();
+    system.hold_wal = true;
+    run(&mut system, 1, 1, queue("not durable yet", QueueSettings::default()));
+    starve(&mut system);
+    for connection in [2, 3] {
+        let list = Command::DescribeQueues(QueueQuery::Queues { from: PartitionId(0) });
+        let (_, demand) = demands(&run(&mut system, connection, 1, list))[0];
+        let reserved = Command::Reserved { demand: demand.number, bytes: demand.bytes };
+        assert!(run(&mut system, connection, RESERVATION, reserved).is_empty(), "the report waits for the sync");
+    }
+    run(&mut system, 2, 0, Command::Gone);
+    system.hold_wal = false;
+    system.pump();
+    let is_large = |connection| {
+        let size = |out: &Out| match out {
+            Out::Reply(to, RequestId(1), reply) if to.0 == connection => Some(reply.memory_bytes() > 0),
+            _ => None,
+        };
+        system.out.iter().filter_map(size).collect::<Vec<_>>()
+    };
+    assert_eq!([is_large(2), is_large(3)], [[false], [true]]);
+}
+
+#[test]
 fn idle_consumers_demand_nothing_and_starving_consumers_keep_their_order() {
     let mut system = System::new(1, 1 << 22);
     system.call_all([queue("q", QueueSettings::default())]);

@@ -133,11 +133,14 @@ impl Journal {
             let reply = if let Reply::Taken(_) = refusal { Reply::Taken(Ok(None)) } else { log_failed(&refusal) };
             self.reply_now(connection, request_id, reply);
         }
-        let running = self
-            .demands
-            .running
-            .extract_if((connection, RequestId(0))..=(connection, RequestId(u64::MAX)), |_, _| true);
-        running.collect::<Vec<_>>().into_iter().for_each(|(_, reservation)| self.end_reservation(Lsn(0), reservation));
+        let requests = (connection, RequestId(0))..=(connection, RequestId(u64::MAX));
+        let running: Vec<_> = self.demands.running.extract_if(requests, |_, _| true).collect();
+        if !running.is_empty() {
+            // The next connection in line now reserves the same memory. During a slow sync, connections that leave one
+            // after another would otherwise each leave a large report behind, which no budget counts.
+            self.release.discard_reports(connection);
+        }
+        running.into_iter().for_each(|(_, reservation)| self.end_reservation(Lsn(0), reservation));
     }
 
     /// Answers the commands that wait for fetch memory with `NotOwner`, so that they are retried at the next owner.

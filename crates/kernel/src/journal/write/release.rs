@@ -96,6 +96,21 @@ impl Release {
         self.waiting_bytes
     }
 
+    /// Replaces the connection's waiting reports that cost fetch memory with errors. Each command still gets a reply.
+    pub(in crate::journal) fn discard_reports(&mut self, of: ConnectionId) {
+        for waiting in &mut self.waiting {
+            if let PendingEffect::Other(effect) = &mut waiting.what
+                && let Effect::Reply { connection, reply, .. } = &mut **effect
+                && *connection == of
+                && !reply.carries_records()
+                && let bytes @ 1.. = reply.memory_bytes()
+            {
+                *reply = log_failed(reply);
+                self.waiting_bytes = self.waiting_bytes - bytes + reply.memory_bytes();
+            }
+        }
+    }
+
     pub(in crate::journal) fn durable(&self) -> Lsn {
         self.durable
     }
