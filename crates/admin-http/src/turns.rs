@@ -213,7 +213,12 @@ mod tests {
             yield_now().await;
             tokio::spawn(async { sender.send(7) });
         };
-        assert_eq!(tokio::join!(operation, sending).0, Ok(7));
+        // `timeout` would poll the operation once more at its end, and so hide a lost wake-up.
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(WAIT_MAX) => panic!("the wake-up was lost"),
+            received = async { tokio::join!(operation, sending).0 } => assert_eq!(received, Ok(7)),
+        }
         assert_eq!(steps, 2);
     }
 
