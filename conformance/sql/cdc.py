@@ -17,7 +17,7 @@ import jobs
 from case import Skip, equal, expect, until
 from jobs import figure, kill
 from postgres import Postgres
-from served import Served, await_port, case, children, rows
+from served import Served, await_port, case, rows
 from workers import job
 
 WAIT_S = 300
@@ -130,7 +130,7 @@ def psql(address, user, query):
 
 
 def kill_job(broker, _):
-    kill(children(broker.worker_id))
+    kill(broker.sessions_and_jobs())
 
 
 def await_progress(broker):

@@ -89,7 +89,7 @@ def kill(process_ids):
 
 
 def kill_jobs(broker, remote):
-    kill(children(broker.worker_id) + children(remote.pid))
+    kill(broker.sessions_and_jobs() + children(remote.pid))
 
 
 def kill_worker(broker, _):
@@ -232,7 +232,7 @@ def changes_under_a_job():
         expect(rows(connection, "SELECT count(*) FROM mine.state")[0][0] - states[0][0] <= 2, "an idle job writes nothing")
 
         connection.execute("ALTER SINK mine PAUSE")
-        until(lambda: len(children(broker.worker_id)) == 1, WAIT_S, "only the session has a process")
+        until(lambda: len(broker.sessions_and_jobs()) == 1, WAIT_S, "only the session has a process")
         write(13)
         write(14)
         broker.operate("POST", "topics/orders/trim", {"before": {"anchor": "offset", "value": 13}, "partitions": [0]})
@@ -331,7 +331,7 @@ def grown_view():
         until(lambda: rows(connection, "SELECT sum(n) FROM seen") == [(12,)], WAIT_S, "the view counts 12")
         broker.operate("PATCH", "topics/seen", {"partition_count": 5})
         connection.execute("ALTER MATERIALIZED VIEW seen PAUSE")
-        until(lambda: len(children(broker.worker_id)) == 1, WAIT_S, "only the session has a process")
+        until(lambda: len(broker.sessions_and_jobs()) == 1, WAIT_S, "only the session has a process")
         for _ in range(12):
             broker.operate("POST", "topics/orders/records", {"value": "{}"})
         connection.execute("ALTER MATERIALIZED VIEW seen RESUME")

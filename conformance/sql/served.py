@@ -67,6 +67,10 @@ class Served(Broker):
         (only,) = children(self.processes[0].pid)
         return only
 
+    def sessions_and_jobs(self):
+        """Their process ids, on all nodes. A job of a cluster goes to whichever worker has reported first."""
+        return [child_id for node in self.processes for worker_id in children(node.pid) for child_id in children(worker_id)]
+
 
 def connect(address, user="ann", **options):
     """Connects with psycopg's defaults, except that each statement commits."""
