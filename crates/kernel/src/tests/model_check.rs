@@ -364,6 +364,11 @@ impl Check {
                 self.altered = self.altered.max(altered);
             }
             (Asked::Alter { .. }, Reply::Altered(Err(AlterError::StorageFull | AlterError::Overloaded { .. }))) => {}
+            // Under backpressure, two changes can wait that have seen the same settings. Only the first may succeed.
+            (Asked::Alter { altered }, Reply::Altered(Err(AlterError::Changed))) => {
+                let (decided, _) = self.topic();
+                assert!(decided.0 >= altered.0, "no other change has raised the limit of {decided:?}");
+            }
             (Asked::Describe { partition }, Reply::Described(Ok(described))) => {
                 let log = &self.logs[partition as usize];
                 assert!(described.high.0 >= log.safe && described.start.0 >= log.start);
