@@ -207,7 +207,12 @@ impl GroupContext<'_> {
             (State::Stable, Some(_)) if self.live.is_consumer() && self.live.knows_subscriptions() => None,
             _ => return,
         };
-        let is_old = |from_ms: u64| self.now.wall_ms.saturating_sub(from_ms) >= self.settings.offsets_retention_ms;
+        // An empty group still accepts commits, such as an operator's reset. Such an offset gets a whole retention
+        // period. Counted from the time when the group became empty, it could vanish right after its acknowledgement.
+        let is_old = |committed: &Committed| {
+            let from_ms = committed.committed_ms.max(since_ms.unwrap_or(0));
+            self.now.wall_ms.saturating_sub(from_ms) >= self.settings.offsets_retention_ms
+        };
         let is_read = |topic: &TopicId| match self.topic_names.get(topic) {
             Some(name) => self.is_subscribed(*topic, name),
             None => self.has_members(),
@@ -215,7 +220,7 @@ impl GroupContext<'_> {
         let expired: Vec<(TopicId, i32)> = self
             .offsets
             .iter()
-            .filter(|((topic, _), committed)| is_old(since_ms.unwrap_or(committed.committed_ms)) && !is_read(topic))
+            .filter(|((topic, _), committed)| is_old(committed) && !is_read(topic))
             .map(|(key, _)| *key)
             .collect();
         let is_nothing_left = expired.len() == self.offsets.len();

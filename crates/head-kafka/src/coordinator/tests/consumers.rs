@@ -304,6 +304,23 @@ fn offsets_expire_only_for_topics_that_no_member_reads() {
 }
 
 #[test]
+fn an_offset_committed_into_an_empty_group_has_a_whole_retention_period() {
+    let settings = GroupSettings { offsets_retention_ms: 4_000, offsets_check_ms: 500, ..GroupSettings::default() };
+    let mut world = World::with(settings, &[("t", 1), ("u", 1)]);
+    let a = add_pattern(&mut world, "t");
+    world.settle(&[a]);
+    assert_eq!(commit(&mut world, a, 1, "t", 0), 0);
+    world.leave(a, -1);
+    world.wait(3_000);
+    let nobody = world.clients.len();
+    assert_eq!(commit(&mut world, nobody, -1, "u", 0), 0);
+    world.wait(3_000);
+    assert_eq!(fetch(&mut world, Text::EMPTY, -1), (0, 1));
+    world.wait(2_000);
+    assert_eq!(kind(&mut world), "");
+}
+
+#[test]
 fn a_pattern_matches_whole_names_that_its_user_may_describe() {
     let mut world = World::new(&[("log-a", 1), ("log-b", 1), ("my-log-a", 1), ("log-ab", 1)]);
     let user = |names| Principal::with_rules("ann", [Rule::allow("ann", Action::Describe, auth::Kind::Topic, names)]);
