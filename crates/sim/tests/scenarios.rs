@@ -84,6 +84,11 @@ fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
 }
 
 #[test]
+fn an_offset_committed_into_an_empty_group_outlives_the_older_offsets() {
+    clean("groups", 1_799_072_387_900..1_799_072_387_901, 2);
+}
+
+#[test]
 fn a_declaration_may_overtake_the_waiting_deletion_of_another_connection() {
     clean("queues", 1_798_873_725_355..1_798_873_725_356, 1);
 }
