@@ -19,7 +19,7 @@ pub struct GroupSettings {
     pub consumer_session_ms: u32,
     /// Assigned partitions of a group of KIP-848. Further partitions stay unassigned, and the log says so.
     pub consumer_partitions_max: u32,
-    /// `offsets.retention.minutes`: a group's offsets expire after the group has been empty this long.
+    /// `offsets.retention.minutes`: an offset expires this long after its commit, and after its group became empty.
     pub offsets_retention_ms: u64,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_check_ms: u64,
