@@ -79,6 +79,11 @@ fn a_producer_without_idempotence_may_overtake_the_sends_of_its_abandoned_connec
 }
 
 #[test]
+fn a_producer_without_idempotence_may_overtake_an_abandoned_send_that_needs_no_answer() {
+    clean("kafka", 1_799_087_632_654..1_799_087_632_655, 1);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

@@ -82,6 +82,8 @@ enum Kind {
         numbered: bool,
         identity: Option<(ProducerId, ProducerEpoch)>,
         boxes: BTreeMap<Key, Outbox>,
+        /// This connection's sends with `acks=0`, until a later send to the same partition is acknowledged.
+        unconfirmed: BTreeMap<Key, Vec<Op>>,
     },
     Consumer {
         sessions: bool,
@@ -165,7 +167,8 @@ impl<'a> Run<'a> {
         let mut clients = vec![Client::new(Kind::Maker, 300, setup.seed)];
         for index in 0..options.producers {
             let numbered = scatter(setup.seed ^ u64::from(index) << 32) % 100 < options.numbered_percent;
-            let kind = Kind::Producer { numbered, identity: None, boxes: BTreeMap::new() };
+            let kind =
+                Kind::Producer { numbered, identity: None, boxes: BTreeMap::new(), unconfirmed: BTreeMap::new() };
             clients.push(Client::new(kind, index, setup.seed));
         }
         for index in 0..options.consumers {
@@ -312,7 +315,7 @@ impl<'a> Run<'a> {
     fn publish(&mut self, producer: u32, key: Key, records: u32, bytes: usize) {
         let client = 1 + producer as usize;
         let now = self.world.clock.now();
-        let Kind::Producer { numbered, identity, boxes } = &mut self.clients[client].kind else { return };
+        let Kind::Producer { numbered, identity, boxes, .. } = &mut self.clients[client].kind else { return };
         if *numbered && identity.is_none() {
             return;
         }
@@ -356,7 +359,7 @@ impl<'a> Run<'a> {
         let now_us = self.world.clock.us();
         let topics = self.topics.clone();
         let state = &mut self.clients[client];
-        let Kind::Producer { numbered, identity, boxes } = &mut state.kind else { return false };
+        let Kind::Producer { numbered, identity, boxes, unconfirmed } = &mut state.kind else { return false };
         if *numbered && identity.is_none() {
             if state.line.open() > 0 {
                 return false;
@@ -413,6 +416,7 @@ impl<'a> Run<'a> {
         if acks == 0 {
             for (key, op) in &sent {
                 boxes.get_mut(key).and_then(|outbox| outbox.remove(*op));
+                unconfirmed.entry(*key).or_default().push(*op);
                 self.history.push(now_us, Event::SendInfo { op: *op });
             }
             self.world.sightings.saw("publish without an answer");
@@ -557,7 +561,7 @@ impl<'a> Run<'a> {
         let now_us = self.world.clock.us();
         let lives = self.world.lives();
         let topics = self.topics.clone();
-        let Kind::Producer { numbered, boxes, .. } = &mut self.clients[client].kind else { return Ok(()) };
+        let Kind::Producer { numbered, boxes, unconfirmed, .. } = &mut self.clients[client].kind else { return Ok(()) };
         for (key, op) in sent {
             let id = uuid::Uuid::from_bytes(topics[&key.topic]);
             let answer = produced
@@ -573,6 +577,7 @@ impl<'a> Run<'a> {
                 0 => {
                     self.world.sightings.saw_if(pending_batch.tries > 1 && lives > 1, "dedupe hit after restart");
                     outbox.acked(op, answer.base_offset as u64);
+                    unconfirmed.entry(key).or_default().retain(|other| *other > op);
                     self.history.push(now_us, Event::SendOk { op, offset: answer.base_offset as u64 });
                     let end = answer.base_offset as u64 + u64::from(pending_batch.count);
                     let acked = self.acked.entry(key).or_default();
@@ -881,17 +886,19 @@ impl Wired for Run<'_> {
         state.introduced = false;
         state.not_before_us = now_us + state.rng.magnitude(14);
         match &mut state.kind {
-            Kind::Producer { boxes, .. } => {
-                for outbox in boxes.values_mut() {
+            Kind::Producer { boxes, unconfirmed, .. } => {
+                for (key, outbox) in boxes {
                     let in_doubt = outbox.disconnected();
+                    let mut waiting = unconfirmed.remove(key).unwrap_or_default();
+                    waiting.extend(&in_doubt);
                     // The broker still serves the old connection, whose sends may be waiting for capacity. It cannot
                     // know that the next connection has the same producer, because these sends have no sequences.
                     // In a cluster, each such send has its own client already.
-                    if let Some(&first) = in_doubt.first()
+                    if let Some(&first) = waiting.first()
                         && self.service.is_served(id)
                         && !self.world.is_cluster()
                     {
-                        self.history.reassign_sends(&in_doubt, UNORDERED + first as u32);
+                        self.history.reassign_sends(&waiting, UNORDERED + first as u32);
                     }
                     for op in in_doubt {
                         self.history.push(now_us, Event::SendInfo { op });
