@@ -84,6 +84,11 @@ fn a_producer_without_idempotence_may_overtake_an_abandoned_send_that_needs_no_a
 }
 
 #[test]
+fn two_compactions_in_a_row_may_remove_the_record_that_a_search_by_time_expects() {
+    clean("compaction", 1_799_087_454_063..1_799_087_454_064, 2);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

@@ -574,7 +574,7 @@ impl<'a> Run<'a> {
     /// Reads a whole partition and checks timestamp lookups.
     fn drain(&mut self, placement: Placement) -> Checked {
         let partition = placement.partition;
-        let Some(Whole { start, high, found }) = self.read_whole(placement)? else { return Ok(()) };
+        let Some(Whole { start, high, mut found }) = self.read_whole(placement)? else { return Ok(()) };
         let Some((_, topic)) = self.partitions.get(&partition).copied() else { return Ok(()) };
         let Some(shown) = self.learn(topic) else { return Ok(()) };
         if shown.settings.compaction.as_ref().is_some_and(is_bounded) {
@@ -587,12 +587,15 @@ impl<'a> Run<'a> {
         if expires {
             return Ok(());
         }
-        let Err(why) = self.check_times(placement, &found) else { return Ok(()) };
-        // A compaction may have removed the expected record since the read.
-        match self.read_whole(placement)? {
-            Some(again) if again.found.len() < found.len() => self.check_times(placement, &again.found),
-            _ => Err(why),
+        while let Err(why) = self.check_times(placement, &found) {
+            // A compaction may have removed the expected record since the read. Only a partition that has lost a record
+            // gets another attempt, so the loop ends.
+            match self.read_whole(placement)? {
+                Some(again) if again.found.len() < found.len() => found = again.found,
+                _ => return Err(why),
+            }
         }
+        Ok(())
     }
 
     fn check_times(&mut self, placement: Placement, found: &[(u64, u64)]) -> Checked {
