@@ -89,6 +89,11 @@ fn two_compactions_in_a_row_may_remove_the_record_that_a_search_by_time_expects(
 }
 
 #[test]
+fn a_waiting_declaration_may_replace_a_later_queue_that_has_expired() {
+    clean("queues", 1_799_087_254_731..1_799_087_254_732, 1);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

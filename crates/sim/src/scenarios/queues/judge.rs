@@ -180,6 +180,12 @@ impl Judge {
         known.is_there && known.made_at < asked && known.kind.unused_ms_max.is_none()
     }
 
+    /// Records that a declaration has created the queue, whatever the declaration's place among the requests. One that
+    /// has waited for space may replace a queue that a later request had created, and that has expired since.
+    pub fn created(&mut self, queue: u32, answered_us: u64) {
+        self.may_be_another(queue, u64::MAX, answered_us);
+    }
+
     /// Allows for a queue that expired and was redeclared by a request whose reply was lost.
     fn may_be_another(&mut self, queue: u32, asked: u64, at_us: u64) {
         let known = &self.queues[queue as usize];

@@ -438,6 +438,7 @@ impl<'a> Run<'a> {
                         self.judge.declared(queue, who, declared.existed, request_ids, (at_us, now_us))?;
                     }
                     if !declared.existed {
+                        self.judge.created(queue, now_us);
                         self.bound[queue as usize] = None;
                     }
                 }
