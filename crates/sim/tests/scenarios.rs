@@ -94,6 +94,11 @@ fn a_waiting_declaration_may_replace_a_later_queue_that_has_expired() {
 }
 
 #[test]
+fn a_commit_through_a_node_that_was_cut_off_is_not_stored_for_a_deleted_topic() {
+    clean("cluster", 1_799_087_650_059..1_799_087_650_060, 1);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

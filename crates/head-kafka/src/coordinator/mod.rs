@@ -77,8 +77,8 @@ use kernel::auth::{Access, CopyOf};
 use kernel::limits::capacity::{Bound, Capacity};
 use kind::Kind;
 use messages::{
-    Answer, Ask, Commit, ConsumerHeartbeat, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left,
-    LeftMember, Sync,
+    Answer, Ask, Commit, ConsumerHeartbeat, DeleteOffsets, DeletedOffsets, Done, FetchOffsets, FetchedOffsets,
+    Heartbeat, Join, Leave, Left, LeftMember, Sync,
 };
 use model::{NamespaceId, Now, Offset, ProducerId, TopicId};
 use pairs::GroupName;
@@ -272,20 +272,7 @@ impl Groups {
             Ask::Commit(commit) | Ask::Advance(commit) => {
                 self.commit(now, &name(&commit.group), who, requester, &commit, out)
             }
-            Ask::FetchOffsets(fetch) if self.number_for(&name(&fetch.group), Kind::Share).is_some() => {
-                let refused =
-                    messages::FetchedOffsets { error_code: ErrorCode::GroupIdNotFound.number(), topics: Vec::new() };
-                answer(out, requester, &Answer::FetchedOffsets(refused));
-            }
-            Ask::FetchOffsets(fetch) => {
-                let number = self.stored.number(&name(&fetch.group));
-                let group = number.and_then(|number| self.stored.get(number));
-                let mut fetched = offsets::fetch(group, &fetch);
-                if fetch.require_stable {
-                    self.staged.withhold(&name(&fetch.group), &mut fetched);
-                }
-                answer(out, requester, &fetched);
-            }
+            Ask::FetchOffsets(fetch) => answer(out, requester, &self.fetch_offsets(&name(&fetch.group), &fetch)),
             Ask::DeleteOffsets(delete) => self.delete_offsets(now, who, requester, &delete, out),
             Ask::Describe(describe) => match self.number_for(&name(&describe.group), Kind::Classic) {
                 Some(number) => self.visit(now, number, out, |turn| turn.describe(who, requester)),
@@ -476,7 +463,9 @@ impl Groups {
         commit: &Commit,
         out: &mut Decision,
     ) {
+        let ids = commit.topics.iter().map(|topic| topic.topic_id);
         let number = match self.number_for(name, Kind::Classic) {
+            _ if self.topics.has_deleted(name.namespace, ids) => Err(ErrorCode::NotCoordinator),
             Some(number) => Ok(number),
             None if commit.generation_id < 0 => self.make(name, Kind::Classic),
             None => Err(ErrorCode::GroupIdNotFound),
@@ -497,6 +486,23 @@ impl Groups {
         })
     }
 
+    fn fetch_offsets(&self, name: &GroupName, fetch: &FetchOffsets) -> Answer {
+        let refusal =
+            |code: ErrorCode| Answer::FetchedOffsets(FetchedOffsets { error_code: code.number(), topics: Vec::new() });
+        if self.number_for(name, Kind::Share).is_some() {
+            return refusal(ErrorCode::GroupIdNotFound);
+        }
+        if self.topics.has_deleted(name.namespace, fetch.topics.iter().flatten().map(|topic| topic.topic_id)) {
+            return refusal(ErrorCode::NotCoordinator);
+        }
+        let group = self.stored.number(name).and_then(|number| self.stored.get(number));
+        let mut fetched = offsets::fetch(group, fetch);
+        if fetch.require_stable {
+            self.staged.withhold(name, &mut fetched);
+        }
+        fetched
+    }
+
     fn delete_offsets(
         &mut self,
         now: Now,
@@ -506,7 +512,12 @@ impl Groups {
         out: &mut Decision,
     ) {
         let name = GroupName { namespace: who.namespace, group: delete.group.clone() };
-        match self.known(&name, ErrorCode::GroupIdNotFound) {
+        let number = if self.topics.has_deleted(who.namespace, delete.topics.iter().map(|topic| topic.topic_id)) {
+            Err(ErrorCode::NotCoordinator)
+        } else {
+            self.known(&name, ErrorCode::GroupIdNotFound)
+        };
+        match number {
             Ok(number) => self.visit(now, number, out, |turn| turn.delete_offsets(who, requester, delete)),
             Err(code) => {
                 let refused = DeletedOffsets { error_code: code.number(), topics: Vec::new() };

@@ -31,7 +31,6 @@ use crate::settings::Declared;
 use crate::topics::REPLY_SUFFIX;
 use bytes::Bytes;
 use contract::settings::Values;
-use kernel::Ctx;
 use kernel::api::coordinator::{
     Coordinator, CoordinatorCall, Decision, GroupPosition, InlineResult, Intent, KvPair, Mirroring, Properties,
     RequestClass, ShardChange, StateStore,
@@ -40,6 +39,7 @@ use kernel::api::live_state::{Arrival, HandoverState};
 use kernel::auth::{Access, Action, CopyOf, Resource};
 use kernel::limits::capacity::Capacity;
 use kernel::telemetry::drops::Dropped;
+use kernel::{Catalog, Ctx};
 use model::{ConnectionId, NamespaceId, Now, Offset, RequestId, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -53,6 +53,8 @@ const SWEEP_MS: u64 = 5_000;
 pub struct Registry {
     declared: Declared,
     access: Arc<Access>,
+    /// The latest catalog of the home shard.
+    catalog: Catalog,
     /// See [`ShardChange::ExpiryHold`].
     is_expiry_held: bool,
     pairs: pairs::Pairs,
@@ -99,6 +101,7 @@ impl Registry {
         Registry {
             declared,
             access: Arc::default(),
+            catalog: Catalog::default(),
             is_expiry_held: false,
             pairs: pairs::Pairs::default(),
             halves: halves::Halves::default(),
@@ -263,6 +266,7 @@ impl Coordinator for Registry {
             halves: _,
             declared: _,
             access: _,
+            catalog: _,
             is_expiry_held: _,
             clock: _,
             capacity: _,
@@ -348,6 +352,7 @@ impl Coordinator for Registry {
     fn observe(&mut self, change: ShardChange<'_>) {
         match change {
             ShardChange::Access(access) => self.access = access.clone(),
+            ShardChange::Catalog(catalog) => self.catalog = catalog.clone(),
             ShardChange::Settings(values) => self.declared = Declared::from_values(Values::of_change(values)),
             ShardChange::ExpiryHold(hold) => self.is_expiry_held = hold.is_some(),
             _ => {}

@@ -8,7 +8,7 @@ use crate::coordinator::configs::{self, Configs};
 use crate::coordinator::kind::{Head, Kind};
 use crate::coordinator::messages::*;
 use crate::coordinator::pairs::GroupName;
-use crate::wire::Text;
+use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::Ctx;
 use kernel::api::coordinator::{Coordinator, CoordinatorCall, ShardChange, StateStore};
@@ -301,6 +301,41 @@ fn offsets_expire_only_for_topics_that_no_member_reads() {
     assert_eq!(fetch(&mut world, Text::EMPTY, -1), (0, 2));
     world.wait(2_000);
     assert_eq!(kind(&mut world), "");
+}
+
+#[test]
+fn a_node_that_still_knows_a_deleted_topic_is_told_to_find_the_coordinator() {
+    let mut harness = World::new(&[("t", 1)]).harness;
+    let old_id = topic_id("the former t").0;
+    let partitions = vec![CommitPartition { partition: 0, offset: 7, leader_epoch: -1, metadata: Text::EMPTY }];
+    let commit = Commit {
+        group: group(),
+        generation_id: -1,
+        member_id: Text::EMPTY,
+        group_instance_id: None,
+        topics: vec![CommitTopic { topic_id: old_id, name: "t".into(), partitions }],
+        is_staged: false,
+    };
+    let fetch = FetchOffsets {
+        group: group(),
+        topics: Some(vec![PartitionsOfTopic { topic_id: old_id, partitions: vec![0] }]),
+        member_id: Text::EMPTY,
+        member_epoch: -1,
+        require_stable: false,
+    };
+    let topics = vec![NamedPartitionsOfTopic { topic_id: old_id, name: "t".into(), partitions: vec![0] }];
+    let delete = DeleteOffsets { group: group(), topics };
+    for ask in [Ask::Commit(commit.clone()), Ask::Advance(commit), Ask::FetchOffsets(fetch), Ask::DeleteOffsets(delete)]
+    {
+        let code = match harness.ask_verbatim(1, &ask).remove(0).2 {
+            Answer::Committed(done) => done.topics[0].partitions[0].error_code,
+            Answer::FetchedOffsets(fetched) => fetched.error_code,
+            Answer::DeletedOffsets(deleted) => deleted.error_code,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(code, ErrorCode::NotCoordinator.number(), "{ask:?}");
+    }
+    assert_eq!(harness.pair_count, 0);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use crate::coordinator::messages::{Answer, Ask};
 use crate::coordinator::{GroupSettings, Groups};
+use crate::wire::Uuid;
 use bytes::Bytes;
 use kernel::api::coordinator::{
     Coordinator, CoordinatorCall, DECISION_BYTES_MAX, Decision, KvPair, ShardChange, StateStore,
@@ -61,7 +62,23 @@ impl Harness {
         }
     }
 
+    /// Sends a request whose node knows the same topics as the shard: a topic with offsets exists.
     pub fn ask(&mut self, connection: u64, ask: &Ask) -> Vec<Answered> {
+        let ids: Vec<Uuid> = match ask {
+            Ask::Commit(commit) | Ask::Advance(commit) => commit.topics.iter().map(|topic| topic.topic_id).collect(),
+            Ask::FetchOffsets(fetch) => fetch.topics.iter().flatten().map(|topic| topic.topic_id).collect(),
+            Ask::DeleteOffsets(delete) => delete.topics.iter().map(|topic| topic.topic_id).collect(),
+            _ => Vec::new(),
+        };
+        for id in ids {
+            if self.groups.topics.with_id(NamespaceId::DEFAULT, TopicId(id)).is_none() {
+                self.put_topic(String::from_utf8_lossy(&id).trim_end_matches('\0'), 1);
+            }
+        }
+        self.ask_verbatim(connection, ask)
+    }
+
+    pub fn ask_verbatim(&mut self, connection: u64, ask: &Ask) -> Vec<Answered> {
         self.last_request_id += 1;
         let ctx = Ctx {
             principal: self.principal.clone(),

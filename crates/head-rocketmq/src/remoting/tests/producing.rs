@@ -2,7 +2,9 @@
 //! Sends, delays and transactions.
 
 use super::world::*;
-use crate::coordinator::{NUMBER, Verb};
+use crate::coordinator::{NUMBER, Verb, read_answer};
+use crate::errors::Error;
+use crate::groups::Committed;
 use crate::message::Codec;
 use crate::remoting::wire::{Frame, code, stored};
 use crate::{RocketMq, ids};
@@ -11,7 +13,7 @@ use kernel::api::queue::{Bind, BindTo, DeclareExchange, DeclareQueue, ExchangeSe
 use kernel::auth::{Action, Kind, Names, Principal, Rule};
 use kernel::routing;
 use kernel::telemetry::drops::DropReason;
-use kernel::{Command, Ctx};
+use kernel::{Command, Ctx, Reply};
 use model::compression::{Compression, compress};
 use model::{NamespaceId, RequestId, TopicId};
 
@@ -158,6 +160,28 @@ fn deleting_a_topic_deletes_its_half_messages_and_offsets() {
     world.restart();
     assert_eq!(world.call(0, end(&sent, 8)).code, code::SYSTEM_ERROR);
     assert_eq!(world.call(0, request(14, "setZeroIfNotFound=false")).code, code::QUERY_NOT_FOUND);
+}
+
+#[test]
+fn a_node_that_still_knows_a_deleted_topic_can_neither_commit_nor_query_its_offsets() {
+    let mut world = World::new();
+    let topic_id = world.shards.kernel.catalog.by_name(world.clients[0].session.ctx(), "t").unwrap().id.0;
+    world.ok(request(215, ""));
+    world.ok(send("new", "", ""));
+    let group = || "g".to_owned();
+    let committed = || Committed { group: group(), topic_id, queue: 0, offset: 7 };
+    for verb in [
+        Verb::Commit(committed()),
+        Verb::Advance(committed()),
+        Verb::Reset { group: group(), topic: "t".to_owned(), topic_id, offsets: vec![(0, 7)] },
+        Verb::Offset { group: group(), topic_id, queue: 0 },
+        Verb::PutTerms { group: group(), topic_id, terms: Default::default() },
+    ] {
+        let command = Command::Coordinator { which: NUMBER, input: verb.encode(&[]) };
+        let events = submit(&mut world, Principal::Anonymous, command);
+        let [Event::Reply(_, Reply::Coordinated(Ok(reply)))] = &events[..] else { panic!("{events:?}") };
+        assert_eq!(read_answer::<Option<u64>>(reply), Err(Error::Busy), "{verb:?}");
+    }
 }
 
 #[test]
