@@ -96,7 +96,10 @@ pub enum Request {
     /// topics. Answered with `Ancestries`.
     Ancestries(Vec<PartitionId>),
     /// Like `Align`, and also compares the histories. A partition that can follow takes its source's ancestry.
-    AlignHistories { term: u64, partitions: Vec<(PartitionId, Lineage, Ancestry)> },
+    ///
+    /// `described_after` is a [`Request::Position`] of this shard, taken before the source described its partitions. A
+    /// partition that has changed since then, and seems to have left its source, gets [`Error::StaleLineage`].
+    AlignHistories { term: u64, described_after: Position, partitions: Vec<(PartitionId, Lineage, Ancestry)> },
     /// On any shard: the position of its last durable frame. Answered with `Position`.
     Position,
     /// On any shard: whether its WAL has led through this position. Answered with `HasReached`.
@@ -434,6 +437,9 @@ pub enum Error {
     Malformed,
     Declare(DeclareError),
     Alter(AlterError),
+    /// The partition may hold records that are newer than its source's lineage. Nothing has changed. Ask the source for
+    /// a new lineage.
+    StaleLineage,
 }
 
 impl fmt::Display for Error {
@@ -453,6 +459,7 @@ impl fmt::Display for Error {
             Error::Behind { next } => write!(f, "records are missing behind offset {next}, where the mirror ends"),
             Error::Overlap { next } => write!(f, "the source's batches do not meet the mirror's end at offset {next}"),
             Error::Malformed => f.write_str("the source has sent malformed offsets or batches"),
+            Error::StaleLineage => f.write_str("a partition has changed while the sites were comparing it"),
             Error::Declare(DeclareError::Exists) => f.write_str("a topic with this name or id exists here"),
             Error::Declare(DeclareError::Name(why) | DeclareError::Setting(why))
             | Error::Alter(AlterError::Setting(why)) => f.write_str(why),

@@ -13,6 +13,7 @@ use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::{Catalog, Placement};
 use crate::ledger::queue::Settings;
 use crate::log::read::Walk;
+use crate::mirror::ancestry::{Ancestry, HistoryId, Position};
 use crate::mirror::logs::{
     Aligned, Answer, Append, Appended, Batches, Divergence, End, Error, KEPT_MS, KeptFor, Lineage, Orphans, Request,
 };
@@ -443,6 +444,36 @@ fn a_source_that_has_lost_records_is_found_out_by_its_epochs() {
     ["new", "newer"].into_iter().for_each(|text| write_plain(restored, 0, text));
     recopy(restored, b, 0, Divergence::Offsets);
     assert_eq!(orphans(b), ["lost"]);
+}
+
+#[test]
+fn a_lineage_that_may_be_older_than_the_mirror_s_records_makes_no_orphans() {
+    let (a, b) = &mut pair();
+    let at = b.placement("t", 0);
+    let position = |site: &mut System| match request(site, at.shard, Request::Position) {
+        Ok(Answer::Position(position)) => position,
+        other => panic!("{other:?}"),
+    };
+    write_plain(a, 0, "first");
+    sync(a, b);
+    let before_second = position(b);
+    let partitions = vec![(at.partition, end(a, 0).lineage, Ancestry::default())];
+    write_plain(a, 0, "second");
+    sync(a, b);
+    let align_after = |site: &mut System, described_after| {
+        let align = Request::AlignHistories { term: 1, described_after, partitions: partitions.clone() };
+        let Ok(Answer::Aligned(mut results)) = request(site, at.shard, align) else { panic!("no results") };
+        results.remove(0)
+    };
+    let after_second = position(b);
+    let in_another_opening = Position { history: HistoryId(7), ..after_second };
+    assert_eq!(align_after(b, before_second), Err(Error::StaleLineage));
+    assert_eq!(align_after(b, in_another_opening), Err(Error::StaleLineage));
+    assert_eq!(orphans(b), [""; 0]);
+
+    // A source that names the same end later has really lost the record.
+    assert_eq!(align_after(b, after_second), Ok(Aligned::Recopy { why: Divergence::Offsets, has_orphans: true }));
+    assert_eq!(orphans(b), ["second"]);
 }
 
 #[test]

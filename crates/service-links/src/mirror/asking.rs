@@ -95,6 +95,7 @@ impl Pending {
 pub(super) fn halt_of(error: logs::Error) -> Halt {
     match error {
         logs::Error::SiteStatus(_) | logs::Error::Unsettled => Halt::Outdated,
+        logs::Error::StaleLineage => Halt::Reconnect(error.to_string()),
         other => Halt::fault(other),
     }
 }

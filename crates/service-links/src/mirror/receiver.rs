@@ -20,6 +20,7 @@ use kernel::mirror::ancestry::{Ancestry, Position};
 use kernel::mirror::logs::{self, Aligned, Append, Batches, Divergence, Lineage};
 use kernel::mirror::state::{self, ChangeChunk, PAGE_BYTES};
 use kernel::{Command, Reply};
+use model::format::Format;
 use model::{Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -45,6 +46,9 @@ struct Follower<'a> {
     link: &'a LinkTask,
     sites: &'a Sites,
     term: u64,
+    /// The position of each of this site's shards when the lead began. The primary site waits for the answer to `Lead`,
+    /// so it describes its partitions after these positions. `None` before format 5.
+    lead_positions: Option<BTreeMap<ShardId, Position>>,
     /// The shards whose inventory has begun. Such a shard takes chunks from no other connection.
     fenced: BTreeSet<ShardId>,
     listed: BTreeSet<ShardId>,
@@ -69,6 +73,7 @@ pub(crate) async fn receive(link: LinkTask, sites: Sites) -> Result<Infallible, 
                     link: &link,
                     sites: &sites,
                     term,
+                    lead_positions: None,
                     fenced: Default::default(),
                     listed: Default::default(),
                     kept_names: Default::default(),
@@ -129,7 +134,7 @@ impl Follower<'_> {
             return Err(Halt::Outdated);
         }
         match call {
-            Call::Lead { .. } => {}
+            Call::Lead { .. } => self.lead_positions = self.own_positions().await?,
             Call::Align(partitions) => {
                 let partitions = partitions.into_iter().map(|(address, lineage)| MirroredLog {
                     address,
@@ -178,9 +183,29 @@ impl Follower<'_> {
         }
     }
 
-    fn align_request(&self, partitions: Vec<(PartitionId, Lineage, Ancestry)>) -> logs::Request {
-        if self.link.has_histories() {
-            return logs::Request::AlignHistories { term: self.term, partitions };
+    async fn own_positions(&self) -> Result<Option<BTreeMap<ShardId, Position>>, Halt> {
+        let link = self.link;
+        let catalog = link.catalog();
+        if !catalog.format().allows(Format::V5) {
+            return Ok(None);
+        }
+        let ask = |shard| (shard, Pending::logs(link, shard, logs::Request::Position));
+        let mut positions = BTreeMap::new();
+        for (shard, pending) in catalog.shards_of(link.ctx().namespace).map(ask).collect::<Vec<_>>() {
+            let logs::Answer::Position(position) = pending.logs_answer(link).await? else {
+                return Err(Halt::unfitting());
+            };
+            positions.insert(shard, position);
+        }
+        Ok(Some(positions))
+    }
+
+    fn align_request(&self, shard: ShardId, partitions: Vec<(PartitionId, Lineage, Ancestry)>) -> logs::Request {
+        if let Some(positions) = &self.lead_positions {
+            // A shard that has got its first partition during this lead has no position. The default belongs to no
+            // opening, so a divergence there waits for the next connection.
+            let described_after = positions.get(&shard).copied().unwrap_or_default();
+            return logs::Request::AlignHistories { term: self.term, described_after, partitions };
         }
         let partitions = partitions.into_iter().map(|(id, lineage, _)| (id, lineage)).collect();
         logs::Request::Align { term: self.term, partitions }
@@ -202,7 +227,7 @@ impl Follower<'_> {
             }
         }
         let ask = |(shard, (places, partitions)): (ShardId, (Vec<usize>, Vec<_>))| {
-            let request = self.align_request(partitions.clone());
+            let request = self.align_request(shard, partitions.clone());
             (places, partitions, Pending::logs(self.link, shard, request))
         };
         let mut offsets = vec![None; partitions.len()];
@@ -257,7 +282,7 @@ impl Follower<'_> {
                 None => retry.pause(link, "a new partition is still unknown").await?,
             }
         };
-        let request = self.align_request(vec![(partition, lineage, ancestry)]);
+        let request = self.align_request(shard, vec![(partition, lineage, ancestry)]);
         let logs::Answer::Aligned(mut results) = ask_logs(link, shard, request).await? else {
             return Err(Halt::unfitting());
         };

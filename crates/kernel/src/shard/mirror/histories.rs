@@ -53,6 +53,11 @@ impl MirrorOps<'_> {
         Position { history: self.journal.config().history, offset: Offset(self.journal.durable_lsn().0) }
     }
 
+    /// A partition remembers its last change only within one opening.
+    pub(super) fn may_have_changed_since(&self, partition: &Partition, position: Position) -> bool {
+        position.history != self.journal.config().history || partition.last_lsn.0 > position.offset.0
+    }
+
     pub(super) fn has_reached(&self, position: Position) -> bool {
         let mut end = self.position().offset;
         for start in self.openings().values().rev() {

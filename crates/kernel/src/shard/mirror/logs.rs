@@ -15,7 +15,7 @@ use crate::catalog::pools;
 use crate::format::v1::history::GAPS_MAX;
 use crate::log::append::allowed;
 use crate::log::partition::Partition;
-use crate::mirror::ancestry::Ancestry;
+use crate::mirror::ancestry::{Ancestry, Position};
 use crate::mirror::kept::Label;
 use crate::mirror::logs::{
     Answer, Append, Cursor, End, Error, Extent, Gap, KeptFor, KeptRange, Lineage, MIRROR_SETTING, ROWS_MAX, Request,
@@ -86,9 +86,11 @@ impl MirrorOps<'_> {
             Request::Ends { since, after } => self.ends(namespace, *since, *after),
             Request::Align { term, partitions } => {
                 let unknown = |(id, source): &(PartitionId, Lineage)| (*id, source.clone(), Ancestry::default());
-                self.align_all(now, namespace, *term, &Vec::from_iter(partitions.iter().map(unknown)))?
+                self.align_all(now, namespace, *term, None, &Vec::from_iter(partitions.iter().map(unknown)))?
             }
-            Request::AlignHistories { term, partitions } => self.align_all(now, namespace, *term, partitions)?,
+            Request::AlignHistories { term, described_after, partitions } => {
+                self.align_all(now, namespace, *term, Some(*described_after), partitions)?
+            }
             Request::Ancestries(ids) => {
                 self.require_opening()?;
                 let ancestries = ids.iter().map(|id| self.export_ancestry(ctx, *id)).collect();
@@ -234,13 +236,14 @@ impl MirrorOps<'_> {
         now: Now,
         namespace: NamespaceId,
         term: u64,
+        described_after: Option<Position>,
         partitions: &[(PartitionId, Lineage, Ancestry)],
     ) -> Result<Outcome, Failure> {
         self.check_mirror(namespace, Some(term))?;
         check_log_capacity(self.journal, self.journal.has_capacity_for_pairs())?;
         let aligned = partitions.iter().map(|(id, source, ancestry)| {
             self.check_partition(namespace, *id)?;
-            self.align(now, *id, source, ancestry)
+            self.align(now, *id, source, ancestry, described_after)
         });
         Ok(Outcome::Logged(Answer::Aligned(aligned.collect())))
     }

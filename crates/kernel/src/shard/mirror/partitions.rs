@@ -17,7 +17,7 @@ use crate::log::lineage::{self, Fork};
 use crate::log::partition::Partition;
 use crate::log::transactions::Change;
 use crate::mirror::SiteStatus;
-use crate::mirror::ancestry::Ancestry;
+use crate::mirror::ancestry::{Ancestry, Position};
 use crate::mirror::logs::{Aligned, Append, Appended, Divergence, Error, Gap, Lineage, OrphanRange};
 use crate::mirror::table::{History, Promotion, SITES, Scope};
 use crate::state::State;
@@ -124,13 +124,14 @@ impl MirrorOps<'_> {
     }
 
     /// Compares a partition with its source, records its orphans, and fills the rest of the source's gap with empty
-    /// batches.
+    /// batches. `described_after` is `None` before format 5.
     pub(super) fn align(
         &mut self,
         now: Now,
         id: PartitionId,
         source: &Lineage,
         ancestry: &Ancestry,
+        described_after: Option<Position>,
     ) -> Result<Aligned, Error> {
         let partition = self.partition(id)?;
         let own = self.lineage(partition);
@@ -150,6 +151,11 @@ impl MirrorOps<'_> {
             self.store_ancestry(id, ancestry);
             return Ok(Aligned::From { next: own.end, has_orphans: false });
         };
+        // The request of a dead connection can arrive after the next connection has appended. Those newer records lie
+        // beyond the lineage's end, just like records that the source has lost, but they are no orphans.
+        if described_after.is_some_and(|position| self.may_have_changed_since(partition, position)) {
+            return Err(Error::StaleLineage);
+        }
 
         self.journal.begin_group(0);
         // The logs have diverged. Abort the transactions that are open here: the source either never saw them, or has
