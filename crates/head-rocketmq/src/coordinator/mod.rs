@@ -53,7 +53,7 @@ const SWEEP_MS: u64 = 5_000;
 pub struct Registry {
     declared: Declared,
     access: Arc<Access>,
-    /// The latest catalog of the home shard.
+    /// The latest catalog of the home shard. It causes only refusals that clients repeat, so no reply waits for it.
     catalog: Catalog,
     /// See [`ShardChange::ExpiryHold`].
     is_expiry_held: bool,

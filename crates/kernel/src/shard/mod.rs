@@ -129,6 +129,10 @@ impl Shard {
             log_capacity: LogCapacity::Ample,
             journal,
         };
+        // The first catalog leaves at the end of the first drain. The commands that have waited for this opening come
+        // before that, and a coordinator must not take their topics for deleted.
+        let catalog = shard.journal.state().topics.catalog.clone();
+        shard.journal.show_catalog(&catalog, Lsn(0));
         shard.queues().start_queues(now);
         shard.repeat_suspensions(now);
         shard.inherit(now, inheritance);

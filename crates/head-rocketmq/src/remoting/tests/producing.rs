@@ -185,6 +185,21 @@ fn a_node_that_still_knows_a_deleted_topic_can_neither_commit_nor_query_its_offs
 }
 
 #[test]
+fn a_commit_that_has_waited_for_its_shard_to_open_finds_its_topic() {
+    let mut world = World::new();
+    let ctx = world.clients[0].session.ctx().clone();
+    let topic_id = world.shards.kernel.catalog.by_name(&ctx, "t").unwrap().id.0;
+    let input = Verb::Commit(Committed { group: "g".to_owned(), topic_id, queue: 0, offset: 7 }).encode(&[]);
+    let shard = world.shards.kernel.catalog.home_shard(NamespaceId::DEFAULT);
+    world.shards.kernel.restart(world.shards.now);
+    let command = Command::Coordinator { which: NUMBER, input };
+    world.shards.submit(Submission { shard, ctx, request_id: RequestId(1), command });
+    let events = world.shards.run();
+    let [(_, Event::Reply(_, Reply::Coordinated(Ok(reply))))] = &events[..] else { panic!("{events:?}") };
+    assert!(read_answer::<()>(reply).is_ok());
+}
+
+#[test]
 fn a_reused_id_and_body_with_other_keys_is_another_half_message() {
     let mut world = World::new();
     for sent in ["a", "b"].map(|key| world.ok(send("same", &format!("{HALF},KEYS:{key}"), ""))) {
