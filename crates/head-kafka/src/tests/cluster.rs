@@ -4,9 +4,10 @@
 use super::client::{Client, batch_of, produce_request, text};
 use super::fetch::{fetch, reads, row, rows, session};
 use contract::{Close, Event, Session};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeLogDirsRequest, FetchRequest, FindCoordinatorRequest, ListGroupsRequest,
-    MetadataRequest, ProduceRequest, ProduceResponse,
+    MetadataRequest, OffsetFetchRequest, ProduceRequest, ProduceResponse,
 };
 use kernel::api::error::{CoordinatorError, PublishError, ReadError};
 use kernel::{Command, Reply};
@@ -16,6 +17,7 @@ use model::{NodeId, ProducerEpoch, ProducerId, ShardEpoch, ShardId};
 use std::sync::Arc;
 
 const NOT_LEADER: i16 = 6;
+const NOT_COORDINATOR: i16 = 16;
 
 /// Gives all shards to `owner`, under epoch 7.
 fn assign(client: &mut Client, owner: Option<u32>) {
@@ -223,6 +225,15 @@ fn no_batch_overtakes_a_redirected_batch_when_the_leader_changes_again() {
         client.send(9, &request(1));
         assert!(matches!(client.session.poll_close(), Some(Close::Reconnect(_))));
         assert_eq!(client.high_watermark("t", 0), 1);
+    }
+}
+
+#[test]
+fn only_the_coordinator_s_node_says_that_an_unknown_topic_has_no_offset() {
+    for (owner, topic, error_code) in [(0, "unknown", 0), (1, "t", 0), (1, "unknown", NOT_COORDINATOR)] {
+        let topic = OffsetFetchRequestTopic::default().with_name(text(topic).into()).with_partition_indexes(vec![0]);
+        let request = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(Some(vec![topic]));
+        assert_eq!(owned_by(Some(owner)).call(7, &request).error_code, error_code);
     }
 }
 

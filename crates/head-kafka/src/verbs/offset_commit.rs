@@ -5,7 +5,6 @@ use super::asks::GroupReply;
 use super::outcome::first_error;
 use super::task::{self, Finish, VerbTask};
 use crate::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, Committed};
-use crate::settings::PROTOCOL_NAME;
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -92,8 +91,7 @@ async fn commit(
     };
     // A node that wakes from a pause may find a commit whose client has long gone on at the coordinator. Forwarding
     // that commit would undo the later ones. A client that does mean to rewind finds the coordinator and tries again.
-    let is_detour = catalog.nodes().is_detour(task.home_shard(), PROTOCOL_NAME, &task.settings.listener);
-    let may_rewind = is_staged || !is_detour || !catalog.format().allows(Format::V5);
+    let may_rewind = is_staged || !task.is_detour() || !catalog.format().allows(Format::V5);
     let ask = if may_rewind { Ask::Commit(commit) } else { Ask::Advance(commit) };
     let (shard, command) = match transaction {
         None => map::ask(&catalog, &who, &ask),

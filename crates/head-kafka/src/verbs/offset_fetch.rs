@@ -63,6 +63,12 @@ pub async fn run(task: VerbTask, request: OffsetFetchRequest) -> Finish {
     while let Some((at, reply)) = requests.next_reply().await {
         let group = &mut groups[at];
         match reply {
+            // This node's catalog may be old. The answer "no offset" would make the consumer reset its position.
+            GroupReply::Answer(Answer::FetchedOffsets(fetched))
+                if fetched.error_code == 0 && task.is_detour() && group.has_unknown_topic(&task, &fetched) =>
+            {
+                group.refuse(ErrorCode::NotCoordinator.number())
+            }
             GroupReply::Answer(Answer::FetchedOffsets(fetched)) if fetched.error_code == 0 => {
                 group.fill(&task, fetched);
                 // The coordinator's answer has only the ids of the topics, and a name can be fifteen times as long.
@@ -148,6 +154,17 @@ impl Group {
     fn first_error(&self) -> i16 {
         let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
         first_error([self.error_code].into_iter().chain(partitions.map(|partition| partition.error_code)))
+    }
+
+    /// Whether this node lacks a topic that the client has named, or that the coordinator has listed.
+    fn has_unknown_topic(&self, task: &VerbTask, fetched: &FetchedOffsets) -> bool {
+        if let TopicSelection::These(wanted) = &self.wanted {
+            return wanted.iter().any(|topic| topic.found == Err(0));
+        }
+        let catalog = task.catalog();
+        // Unchecked: the answer names no topic.
+        let system = task.who().as_system();
+        fetched.topics.iter().any(|topic| catalog.by_id(&system, TopicId(topic.topic_id)).is_none())
     }
 
     /// Fills in the coordinator's offsets.

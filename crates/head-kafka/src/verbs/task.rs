@@ -13,6 +13,7 @@ use super::context::{Cx, Sender};
 use super::outcome::{self, Outcome, Started};
 use crate::Settings;
 use crate::brokers::Brokers;
+use crate::settings::PROTOCOL_NAME;
 use crate::wire::Field;
 use contract::login::DriverReply;
 use contract::tasks::{Asked, REQUEST_ID_MIN, Shared, Task, TaskId, Tasks};
@@ -115,6 +116,11 @@ impl VerbTask {
     /// True on the one broker that lists the namespace's groups and transactions ([`Brokers::reports`]).
     pub fn reports_home_shard(&self) -> bool {
         Brokers::new(&self.settings, &self.catalog()).reports(self.home_shard())
+    }
+
+    /// True if this node's metadata sends the client to another node for the namespace's groups.
+    pub fn is_detour(&self) -> bool {
+        self.catalog().nodes().is_detour(self.home_shard(), PROTOCOL_NAME, &self.settings.listener)
     }
 
     /// Sends a request about transactions to the namespace's home shard.
