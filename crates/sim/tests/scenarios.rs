@@ -99,6 +99,11 @@ fn a_commit_through_a_node_that_was_cut_off_is_not_stored_for_a_deleted_topic() 
 }
 
 #[test]
+fn a_second_mirror_gets_a_record_that_only_the_lost_primary_had_settled() {
+    clean("mirrors", 11_628..11_629, 1);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

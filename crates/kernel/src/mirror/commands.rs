@@ -7,7 +7,7 @@ use crate::api::command::{Command, Publish};
 use crate::api::coordinator::KvPair;
 use crate::api::origin::Origin;
 use crate::api::reply::Reply;
-use crate::format::v1::change::{Change, FORK_KIND, HAS_USER_KIND, PAIR_KIND, UNSEEN_DEFINITION_KIND};
+use crate::format::v1::change::{Change, FORK_KIND, HAS_HOLES_KIND, HAS_USER_KIND, PAIR_KIND, UNSEEN_DEFINITION_KIND};
 use crate::mirror::{Answer, MirrorError, Request, copies, logs, state};
 
 impl copies::Request {
@@ -78,7 +78,7 @@ impl state::ChangeChunk {
     /// mirrored only since that format.
     pub fn needs_format_5(&self, stores: &[u8]) -> bool {
         match self.bytes[..] {
-            [HAS_USER_KIND, ..] => true,
+            [HAS_USER_KIND | HAS_HOLES_KIND, ..] => true,
             [PAIR_KIND, which, ..] => stores.contains(&which),
             _ => false,
         }

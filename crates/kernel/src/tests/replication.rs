@@ -520,6 +520,24 @@ fn a_failback_keeps_the_orphans_and_copies_only_the_queues_that_have_diverged() 
 }
 
 #[test]
+fn a_second_mirror_gets_the_record_whose_acknowledgement_the_promoted_site_has_missed() {
+    let (mut old, mut new) = linked([plain("q")].into_iter().chain(["a", "b", "c"].map(|it| send(to_queue("q", it)))));
+    let taken = [(); 2].map(|()| old.take("q", false).expect("a record"));
+    old.settle(&taken[1], SettleAction::Ack);
+    let mut second = Site::mirror();
+    connect(&mut old, &mut second);
+    assert_eq!(record_count(&round(&mut old, &mut second)), 2);
+
+    new.set(SiteRole::Primary, 2, Some(2_000));
+    second.set(SiteRole::Mirror, 2, None);
+    connect(&mut new, &mut second);
+    round(&mut new, &mut second);
+    switch(&mut new, &mut second, 3);
+    assert_eq!(second.take_all("q"), ["a", "b", "c"]);
+    assert!(second.orphans().is_empty());
+}
+
+#[test]
 fn a_failback_keeps_the_messages_of_the_pairs_that_the_new_primary_has_never_had() {
     let count = |site: &mut Site, names: &[&str]| names.iter().for_each(|name| drop(site.counter("", name)));
     let (mut old, mut new) = linked([plain("q"), exchange("x"), Command::Bind(binding("x", "q"))]);

@@ -28,6 +28,7 @@
 //! 21 has user       name text | digest
 //! 22 user           name text | nothing as an id, or a chunk of `auth/mirrored.rs`
 //! 23 changed        base opt | an id or a definition, as a chunk
+//! 24 has holes      as kind 17
 //!
 //! name: is delay u8 | text     uid: salt | id     lineage: uid | fork     history: 0 keeps, or 1 | orphans from opt
 //! ends: source text | 0 and a queue's name text, 1 and an exchange's name text, or 2 and a topic's id 16 B
@@ -61,6 +62,7 @@ const NOWHERE: NamespaceId = NamespaceId(0);
 pub(crate) const STAMP_KIND: u8 = 18;
 pub(crate) const UNSEEN_DEFINITION_KIND: u8 = 20;
 pub(crate) const HAS_USER_KIND: u8 = 21;
+pub(crate) const HAS_HOLES_KIND: u8 = 24;
 pub(crate) const PAIR_KIND: u8 = 14;
 pub(crate) const FORK_KIND: u8 = 15;
 
@@ -116,6 +118,9 @@ pub(crate) enum Change {
         deletion: Box<Change>,
     },
     HasQueue(QueueRow),
+    /// Follows the `HasQueue` of a queue with settled offsets after its start. The mirror may lack those records,
+    /// because a settled record is not sent.
+    HasHoles(QueueRow),
     /// Begins a page. An inventory begins with the last stamps that the mirror's site has got and has sent.
     Stamp {
         stamp: Stamp,
@@ -336,6 +341,7 @@ impl Change {
                 deletion.put(out);
             }
             Change::HasQueue(row) => row.put(begin(out, 17)),
+            Change::HasHoles(row) => row.put(begin(out, HAS_HOLES_KIND)),
             Change::Stamp { stamp, is_own } => {
                 put_numbers(begin(out, STAMP_KIND), [u64::from(*is_own), stamp.salt, stamp.count]);
             }
@@ -421,6 +427,7 @@ fn read_change(fields: &mut Fields<'_>, whole: &Bytes) -> Result<Change, FormatE
         }
         FORK_KIND => Change::Fork(fields.varint()),
         17 => Change::HasQueue(QueueRow::read(fields)),
+        HAS_HOLES_KIND => Change::HasHoles(QueueRow::read(fields)),
         STAMP_KIND => Change::Stamp {
             is_own: fields.varint() != 0,
             stamp: Stamp { salt: fields.varint(), count: fields.varint() },

@@ -38,6 +38,10 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn unsettled_count(&self) -> u64 {
+        self.lanes.iter().map(|(_, lane)| lane.unsettled()).sum()
+    }
+
     /// The outcomes that settle every key below `before`. They leave the byte counts too high.
     pub(crate) fn settling_below(&self, before: u64) -> Vec<Outcome> {
         let lanes = self.lanes.iter().filter(|(_, lane)| lane.floor < before.min(lane.end));

@@ -107,6 +107,7 @@ impl ReplicationOps<'_> {
             }
             Change::Has { .. }
             | Change::HasQueue(_)
+            | Change::HasHoles(_)
             | Change::HasUser { .. }
             | Change::User { .. }
             | Change::Changed { .. } => return Err(Error::Malformed),

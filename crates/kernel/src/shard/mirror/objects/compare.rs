@@ -60,7 +60,7 @@ impl Comparison {
         let deletion = match row {
             Change::HasQueue(row) => match objects.queue_named(&row.name) {
                 Some(id) => {
-                    self.compare_queue(objects, marks, id, &row);
+                    self.compare_queue(objects, marks, id, &row, false);
                     return Ok(());
                 }
                 None => {
@@ -71,6 +71,12 @@ impl Comparison {
                     Change::QueueGone { name: row.name, fork, orphans_from }
                 }
             },
+            Change::HasHoles(row) => {
+                if let Some(id) = objects.queue_named(&row.name) {
+                    self.compare_queue(objects, marks, id, &row, true);
+                }
+                return Ok(());
+            }
             Change::Has { digest, deletion } if exists(objects, &deletion)? => {
                 mark_unseen(objects, marks, digest, &deletion);
                 if self.digests.len() < DIGESTS_MAX {
@@ -124,7 +130,14 @@ impl Comparison {
         self.unseen.pop()
     }
 
-    fn compare_queue(&mut self, objects: Objects<'_>, marks: &mut Marks, id: PartitionId, row: &QueueRow) {
+    fn compare_queue(
+        &mut self,
+        objects: Objects<'_>,
+        marks: &mut Marks,
+        id: PartitionId,
+        row: &QueueRow,
+        has_holes: bool,
+    ) {
         let Some(own) = objects.queue_row(id) else { return };
         self.queues.insert(id);
         marks.unmark_queue(id);
@@ -140,8 +153,10 @@ impl Comparison {
         // is: its records name their target queues by local ids, which change when those are copied afresh.
         let has_diverged = orphans_from.is_some_and(|from| row.end > from || row.name.is_delay);
         // Also copy afresh if the mirror's queue starts later than ours. As a former primary, it may have freed records
-        // that are still unsettled here.
-        if !is_same_queue || has_diverged || row.start > own.start {
+        // that are still unsettled here. After a fork, the same holds for its holes: a former primary has never sent
+        // it the records that it had settled, and this site may have missed those settlements.
+        let may_lack_records = row.start > own.start || (has_holes && orphans_from.is_some());
+        if !is_same_queue || has_diverged || may_lack_records {
             return marks.mark_new_queue(id, orphans_from);
         }
         if row.definition_digest != own.definition_digest {

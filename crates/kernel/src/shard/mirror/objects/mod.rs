@@ -339,8 +339,10 @@ impl ReplicationOps<'_> {
         let objects = walk::Objects { state: self.journal.state(), namespace: ctx.namespace };
         for _ in 0..STEPS_MAX {
             walk.step(objects, &mut |object| {
-                let chunk = objects.row(&object).map(|row| objects.chunk(&row));
-                chunks.extend(chunk.inspect(|chunk| bytes += chunk.bytes.len()));
+                let row = objects.row(&object);
+                let holes = row.as_ref().and_then(|row| objects.holes_row(row));
+                let rows = row.iter().chain(&holes).map(|row| objects.chunk(row));
+                chunks.extend(rows.inspect(|chunk| bytes += chunk.bytes.len()));
             });
             if bytes >= PAGE_BYTES {
                 break;

@@ -266,6 +266,13 @@ impl<'a> Objects<'a> {
         })
     }
 
+    /// The second row of an inventory for a queue that has settled some offsets after its start.
+    pub fn holes_row(self, row: &Change) -> Option<Change> {
+        let Change::HasQueue(row) = row else { return None };
+        let (_, live, _) = self.queue(self.queue_named(&row.name)?)?;
+        (live.ledger.unsettled_count() < row.end - row.start).then(|| Change::HasHoles(row.clone()))
+    }
+
     /// A group's ledger, or its deletion.
     pub fn ledger(self, id: PartitionId, group: &Arc<str>) -> Option<Change> {
         let partition = self.log(id)?;
