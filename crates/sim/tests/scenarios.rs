@@ -104,6 +104,11 @@ fn a_second_mirror_gets_a_record_that_only_the_lost_primary_had_settled() {
 }
 
 #[test]
+fn an_operator_ends_the_notice_of_a_link_that_was_overtaken_on_a_full_disk() {
+    clean("mirrors", 11_524..11_525, 1);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

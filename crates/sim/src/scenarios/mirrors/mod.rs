@@ -6,8 +6,8 @@
 //! ```
 //! Owns: the course of a run, and the operator. Must not know: the clients (`work.rs`), the guarantees (`judge.rs`).
 //!
-//! After the faults, the sites must agree by themselves, except on a split. All sites then lose power, and no record
-//! may cross again. A last switch shows that the mirror can serve everything that the primary site had.
+//! After the faults, the sites must agree by themselves, except on a split or a notice. All sites then lose power, and
+//! no record may cross again. A last switch shows that the mirror can serve everything that the primary site had.
 
 mod judge;
 mod plan;
@@ -117,7 +117,7 @@ impl Run {
                 if self.options.mirrors_dial { (Direction::In, [site, 0]) } else { (Direction::Out, [0, site]) };
             stage.create_link(&format!("mirror-{site}"), kind(direction), both).await?;
         }
-        stage.insist(async || sites::level_links(stage, 0, stage.site_count() - 1).await).await?;
+        stage.insist(async || self.level_links(0).await).await?;
         if stage.site_count() == 3 {
             stage.create_link("between-mirrors", kind(Direction::Out), [1, 2]).await?;
         }
@@ -225,7 +225,22 @@ impl Run {
         self.judge_promoted(site, to).await
     }
 
-    /// Waits until all sites follow one primary site, and returns that site. Only a split needs an operator.
+    /// Fails unless every mirror is level with this site.
+    ///
+    /// A site with a full disk cannot record that a trim has overtaken its link. It blocks the link with a notice
+    /// instead, until the operator pauses and resumes the link. These sites have no runner that would obey a pause, so
+    /// the operator closes the connections, as that runner does.
+    async fn level_links(&self, site: usize) -> Result<u64, String> {
+        let stage = &self.stage;
+        let links = stage.connect(site).links().await.unwrap_or_default();
+        let mut blockers = links.iter().filter_map(|shown| shown.status.report.blocker.as_ref());
+        if blockers.any(|blocker| blocker.ends_with("pause and resume the link to end this notice")) {
+            (0..stage.site_count()).for_each(|link| stage.sites().cut(link, 0));
+        }
+        sites::level_links(stage, site, stage.site_count() - 1).await
+    }
+
+    /// Waits until all sites follow one primary site, and returns that site. A split or a notice needs an operator.
     async fn settle(&self) -> Result<usize, String> {
         let stage = &self.stage;
         let attempt = async || {
@@ -253,7 +268,7 @@ impl Run {
             };
             match primaries[..] {
                 [primary] if standings.iter().all(|site_status| term(site_status) == term(&standings[primary])) => {
-                    sites::level_links(stage, primary, stage.site_count() - 1).await.map(|_| primary)
+                    self.level_links(primary).await.map(|_| primary)
                 }
                 _ => Err(format!("the sites do not agree on a home: {standings:?}")),
             }
