@@ -109,6 +109,11 @@ fn an_operator_ends_the_notice_of_a_link_that_was_overtaken_on_a_full_disk() {
 }
 
 #[test]
+fn the_delayed_comparison_of_a_dead_connection_makes_no_orphans() {
+    clean("mirrors", 631..632, 1);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }
