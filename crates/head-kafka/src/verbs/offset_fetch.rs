@@ -57,15 +57,18 @@ pub async fn run(task: VerbTask, request: OffsetFetchRequest) -> Finish {
         let topics = request.topics.map(|topics| topics.into_iter().map(topic).collect());
         vec![OffsetFetchRequestGroup { group_id: request.group_id, member_id: None, member_epoch: -1, topics }]
     };
+    let was_detour = task.is_detour();
     let (mut groups, asks): (Vec<Group>, Vec<Ask>) =
         requested.into_iter().map(|group| ask(&task, group, request.require_stable)).unzip();
     let mut requests = GroupRequests::new(&task, asks, task.settings.group_answer_bytes_max);
     while let Some((at, reply)) = requests.next_reply().await {
         let group = &mut groups[at];
+        // This node may have taken the shard over since it looked the names up.
+        let is_detour = was_detour || task.is_detour();
         match reply {
             // This node's catalog may be old. The answer "no offset" would make the consumer reset its position.
             GroupReply::Answer(Answer::FetchedOffsets(fetched))
-                if fetched.error_code == 0 && task.is_detour() && group.has_unknown_topic(&task, &fetched) =>
+                if fetched.error_code == 0 && is_detour && group.has_unknown_topic(&task, &fetched) =>
             {
                 group.refuse(ErrorCode::NotCoordinator.number())
             }
