@@ -11,7 +11,7 @@
 //! A connection begins with a comparison, so that the primary sends nothing that the mirror has:
 //! ```text
 //! primary    each shard: Begin
-//! mirror     each shard: Inventory, until `is_last`   -- chunks -->   primary: Compare, in any order
+//! mirror     each shard: Inventory, until `is_last`   -- chunks -->   primary: Compare, in order for each shard
 //! ```
 //! The primary drops a chunk whose partition it lacks. A shard that gets its first partition later needs only `Begin`.
 //!

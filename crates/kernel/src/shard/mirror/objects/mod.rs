@@ -43,6 +43,7 @@ use crate::shard::queues::Queues;
 use crate::state::replicated::Marks;
 use crate::tables::lineages::Branch;
 use bytes::Bytes;
+use model::format::Format;
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::partitioner::stable_hash;
 use model::{ConnectionId, Lsn, NamespaceId, Now, RequestId, TopicId};
@@ -337,10 +338,12 @@ impl ReplicationOps<'_> {
             self.replication.feeders.get_mut(&ctx.namespace).filter(|(connection, _)| *connection == ctx.connection);
         let (_, walk) = feeder.ok_or_else(forgotten)?;
         let objects = walk::Objects { state: self.journal.state(), namespace: ctx.namespace };
+        // Before format 5, the link's end may run on an older node, which would pass the row on to an older site.
+        let lists_holes = self.journal.config().format.allows(Format::V5);
         for _ in 0..STEPS_MAX {
             walk.step(objects, &mut |object| {
                 let row = objects.row(&object);
-                let holes = row.as_ref().and_then(|row| objects.holes_row(row));
+                let holes = row.as_ref().filter(|_| lists_holes).and_then(|row| objects.holes_row(row));
                 let rows = row.iter().chain(&holes).map(|row| objects.chunk(row));
                 chunks.extend(rows.inspect(|chunk| bytes += chunk.bytes.len()));
             });
