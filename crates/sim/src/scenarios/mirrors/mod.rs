@@ -34,6 +34,8 @@ use std::sync::Arc;
 const LOG: TopicId = TopicId([1; 16]);
 /// An order lapses unless the primary site stops within this time.
 const ORDER_MS: u64 = 3_000;
+/// In the order of their creation. Two sites have only the first link.
+const LINKS: [&str; 3] = ["mirror-1", "mirror-2", "between-mirrors"];
 
 #[derive(Clone)]
 struct Run {
@@ -115,11 +117,11 @@ impl Run {
         for site in 1..stage.site_count() {
             let (direction, both) =
                 if self.options.mirrors_dial { (Direction::In, [site, 0]) } else { (Direction::Out, [0, site]) };
-            stage.create_link(&format!("mirror-{site}"), kind(direction), both).await?;
+            stage.create_link(LINKS[site - 1], kind(direction), both).await?;
         }
         stage.insist(async || self.level_links(0).await).await?;
         if stage.site_count() == 3 {
-            stage.create_link("between-mirrors", kind(Direction::Out), [1, 2]).await?;
+            stage.create_link(LINKS[2], kind(Direction::Out), [1, 2]).await?;
         }
         self.is_linked.set(true);
         Ok(())
@@ -229,13 +231,13 @@ impl Run {
     ///
     /// A site with a full disk cannot record that a trim has overtaken its link. It blocks the link with a notice
     /// instead, until the operator pauses and resumes the link. These sites have no runner that would obey a pause, so
-    /// the operator closes the connections, as that runner does.
+    /// the operator closes the connection, as that runner does.
     async fn level_links(&self, site: usize) -> Result<u64, String> {
         let stage = &self.stage;
-        let links = stage.connect(site).links().await.unwrap_or_default();
-        let mut blockers = links.iter().filter_map(|shown| shown.status.report.blocker.as_ref());
-        if blockers.any(|blocker| blocker.ends_with("pause and resume the link to end this notice")) {
-            (0..stage.site_count()).for_each(|link| stage.sites().cut(link, 0));
+        for shown in stage.connect(site).links().await.unwrap_or_default() {
+            let has_notice = shown.status.report.blocker.is_some_and(|it| it.ends_with("to end this notice"));
+            let link = LINKS.iter().position(|name| **name == *shown.link.definition.name);
+            link.filter(|_| has_notice).into_iter().for_each(|link| stage.sites().cut(link, 0));
         }
         sites::level_links(stage, site, stage.site_count() - 1).await
     }
