@@ -114,6 +114,11 @@ fn the_delayed_comparison_of_a_dead_connection_makes_no_orphans() {
 }
 
 #[test]
+fn the_late_join_of_a_closed_connection_may_take_its_member_into_the_next_generation() {
+    clean("groups", 1_799_097_884_696..1_799_097_884_697, 2);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

@@ -75,6 +75,8 @@ pub struct Member {
     lost_join: bool,
     /// A join was lost at any time. A node of a cluster holds such a join until the node reaches the coordinator.
     has_ever_lost_join: bool,
+    /// The lost joins that named a member id. Each may arrive late, and take the member into one further generation.
+    lost_rejoin_count: u32,
     /// Set for a leader: the members by id and instance.
     followers: Option<Vec<(String, Option<String>)>>,
     /// Send time of the last successful request in this generation.
@@ -105,6 +107,7 @@ impl Member {
             found: false,
             lost_join: false,
             has_ever_lost_join: false,
+            lost_rejoin_count: 0,
             followers: None,
             contact_us: 0,
             secure: false,
@@ -148,6 +151,7 @@ impl Member {
                 self.phase = Phase::Out;
                 self.lost_join = true;
                 self.has_ever_lost_join = true;
+                self.lost_rejoin_count += u32::from(!self.who.member_id.is_empty());
             }
             Phase::Out | Phase::Joined | Phase::Stable | Phase::Away => {}
         }
@@ -659,6 +663,8 @@ impl Run<'_> {
         let Some(member) = self.member(client).filter(|member| member.who == *who) else { return Ok(()) };
         let is_own_fence = is_cluster && code == 82 && member.has_ever_lost_join;
         let secure = member.secure && !is_own_fence && now_us < member.contact_us + grace_us;
+        let is_own_rejoin = secure && code == 22 && member.lost_rejoin_count > 0;
+        member.lost_rejoin_count -= u32::from(is_own_rejoin);
         match code {
             14 | 15 | 16 | 7 | 56 => {
                 self.clients[client].not_before_us = now_us + 10_000;
@@ -669,7 +675,7 @@ impl Run<'_> {
                 self.world.sightings.saw("member told of a rebalance");
             }
             22 | 25 | 82 => {
-                if secure {
+                if secure && !is_own_rejoin {
                     return Err(format!(
                         "a live member was evicted: {what} of {who:?} at {asked_us} us returned {code}; last contact \
                          at {} us",
