@@ -124,6 +124,11 @@ fn a_history_that_a_full_log_could_not_store_makes_no_orphans_after_a_trim() {
 }
 
 #[test]
+fn a_lagging_mirror_follows_a_new_primary_that_a_trim_had_overtaken() {
+    clean("mirrors", 33..34, 2);
+}
+
+#[test]
 fn a_batch_is_accepted_after_the_clock_has_stepped_back_by_an_hour() {
     clean("kafka", 1_798_916_612_155..1_798_916_612_156, 1);
 }

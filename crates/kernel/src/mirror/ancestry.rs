@@ -79,6 +79,12 @@ impl Ancestry {
         begun.last().map_or(HistoryId::UNKNOWN, |start| start.history)
     }
 
+    /// True if one known history has written the last offset before `end` in both logs.
+    pub(crate) fn agrees_before(&self, other: &Ancestry, end: Offset) -> bool {
+        let last = Offset(end.0.saturating_sub(1));
+        self.history_at(last) != HistoryId::UNKNOWN && self.history_at(last) == other.history_at(last)
+    }
+
     /// Each history with its offsets. The ranges cover all offsets, in order.
     pub(crate) fn ranges(&self) -> Vec<(HistoryId, Range<Offset>)> {
         let starts = [Position::default()].into_iter().chain(self.starts.iter().copied());

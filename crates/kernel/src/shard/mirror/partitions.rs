@@ -138,9 +138,16 @@ impl MirrorOps<'_> {
         let mut history = self.history_of(partition);
         let tombstone_ms = partition.hosted.compaction.as_ref().map(|compaction| compaction.tombstone_ms);
         let gaps: Vec<_> = own.gaps.iter().chain(&source.gaps).map(|gap| gap.from..gap.to).collect();
-        let divergence = self.ancestry(partition).divergence(ancestry, own.start..own.end, &gaps);
+        let own_ancestry = self.ancestry(partition);
+        let divergence = own_ancestry.divergence(ancestry, own.start..own.end, &gaps);
         let by_history = divergence.map(|from| Fork { from, aborted: Vec::new(), gap_end: None });
-        let fork = lineage::fork(&own, source).into_iter().chain(by_history).min_by_key(|fork| fork.from);
+        // A source that was a mirror has covered the offsets that a trim took from it with its next batch's epoch, so
+        // that epoch seems to begin too early. The histories know better, if both logs have them.
+        let mut compared = source.clone();
+        if own_ancestry.agrees_before(ancestry, own.end) {
+            compared.epochs.retain(|(_, first)| *first >= source.start);
+        }
+        let fork = lineage::fork(&own, &compared).into_iter().chain(by_history).min_by_key(|fork| fork.from);
         let Some(Fork { from, aborted, gap_end }) = fork else {
             let is_passed = own.start < own.end && own.end < source.compacted;
             if is_passed && tombstone_ms.is_some_and(|ms| now.wall_ms.saturating_sub(history.last_seen_ms) >= ms) {
