@@ -107,16 +107,9 @@ impl MirrorOps<'_> {
         let partition =
             self.journal.state().partitions.served(id).filter(|it| allowed(ctx, &it.hosted, Action::Read))?;
         let end = partition.next;
-        let mut ancestry = self.ancestry(partition);
+        let ancestry = self.ancestry(partition);
         if self.journal.has_capacity_for_consumers() {
             self.store_ancestry(id, &ancestry);
-        } else {
-            // A trim can make this shard forget a history that is not stored. A link that had learnt that history would
-            // then take its records for another log's.
-            let stored = self.stored_ancestry(id).map_or(&[][..], |stored| &stored.starts);
-            for start in ancestry.starts.iter_mut().filter(|start| !stored.contains(start)) {
-                start.history = HistoryId::UNKNOWN;
-            }
         }
         Some((ancestry, end))
     }
