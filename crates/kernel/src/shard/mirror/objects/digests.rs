@@ -51,8 +51,7 @@ impl Objects<'_> {
         let name = match *object {
             Object::Queue(id) => {
                 let (_, live, name) = self.queue(id)?;
-                let (unsettled, _) = live.ledger.unsettled_ranges(0, usize::MAX);
-                count = Some(unsettled.iter().map(|(keys, _)| keys.end - keys.start).sum());
+                count = Some(live.ledger.unsettled_count());
                 Some(format!("{} {}", if name.is_delay { "delay queue" } else { "queue" }, name.text))
             }
             Object::Ledger(id, group) => {
