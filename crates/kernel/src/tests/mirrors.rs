@@ -5,6 +5,7 @@ use super::client::{ask, ask_as, batch, binding, declare, queue, route, send, sp
 use super::system::{System, ctx};
 use super::transactions::{Client, committed, read, values, write_plain};
 use crate::api::command::{Command, Compaction, Ctx, Isolation, Origin, Publish, Read, TopicSettings, Trim};
+use crate::api::config::ShardConfig;
 use crate::api::error::{PublishError, ReadError};
 use crate::api::lease::{Acquire, Source};
 use crate::api::queue::{QueueError, QueueSettings};
@@ -54,7 +55,9 @@ fn set(site: &mut System, role: SiteRole, term: u64, gap_offsets: Option<u32>) {
 }
 
 fn site(shard_count: u32, settings: &TopicSettings) -> System {
-    let mut site = System::new(shard_count, 1 << 20);
+    let history = HistoryId(u64::from(shard_count) << 32);
+    let config = ShardConfig { tail_bytes_max: 1 << 20, history, ..ShardConfig::default() };
+    let mut site = System::with(shard_count, config);
     declare(&mut site, "t", 2, settings.clone());
     site
 }
@@ -93,6 +96,25 @@ fn align(source: &mut System, mirror: &mut System, index: usize) -> Aligned {
     results.remove(0).expect("aligned")
 }
 
+fn ancestry(site: &mut System, index: usize) -> Ancestry {
+    let Placement { partition, shard, .. } = site.placement("t", index);
+    let Ok(Answer::Ancestries(mut found)) = request(site, shard, Request::Ancestries(vec![partition])) else {
+        panic!("no ancestries")
+    };
+    found.remove(0).expect("an ancestry").0
+}
+
+/// Like [`align`], from format 5 on.
+fn align_histories(source: &mut System, mirror: &mut System, index: usize) -> Aligned {
+    let at = mirror.placement("t", index);
+    let Ok(Answer::Position(described_after)) = request(mirror, at.shard, Request::Position) else { panic!() };
+    let partitions = vec![(at.partition, end(source, index).lineage, ancestry(source, index))];
+    let term = mirror.catalog.site_status(HERE).term;
+    let aligned = request(mirror, at.shard, Request::AlignHistories { term, described_after, partitions });
+    let Ok(Answer::Aligned(mut results)) = aligned else { panic!("{aligned:?}") };
+    results.remove(0).expect("aligned")
+}
+
 fn append(mirror: &mut System, at: Placement, append: Append) -> Result<Appended, Error> {
     let term = mirror.catalog.site_status(HERE).term;
     let Ok(Answer::Appended(mut results)) = request(mirror, at.shard, Request::Append { term, appends: vec![append] })
@@ -112,6 +134,10 @@ fn next_append(source: &mut System, mirror: &System, index: usize, from: Offset)
 
 /// Brings both partitions up to date, as a new connection does. Returns the number of skipped offsets.
 fn sync(source: &mut System, mirror: &mut System) -> u64 {
+    sync_with(align, source, mirror)
+}
+
+fn sync_with(align: fn(&mut System, &mut System, usize) -> Aligned, source: &mut System, mirror: &mut System) -> u64 {
     let mut skipped_count = 0;
     for index in 0..2 {
         let Aligned::From { mut next, .. } = align(source, mirror, index) else { panic!("the logs differ") };
@@ -534,6 +560,49 @@ fn retention_that_overtakes_a_link_is_counted_and_leaves_no_transaction_open() {
     assert_eq!(sync(a, b), 2);
     restart(b);
     assert_eq!(log(b, 0), [(3, "kept".into())]);
+}
+
+#[test]
+fn a_lagging_mirror_follows_a_new_primary_that_never_got_the_end_of_an_epoch() {
+    let compacted = TopicSettings { compaction: Some(Compaction::default()), ..forever() };
+    for settings in [compacted, forever()] {
+        let (a, b) = &mut pair_with(&settings);
+        let c = &mut site(3, &settings);
+        set(c, Mirror, 1, None);
+        write_plain(a, 0, "first=1");
+        sync_with(align_histories, a, b);
+        ["k=1", "k=2"].into_iter().for_each(|text| write_plain(a, 0, text));
+        sync_with(align_histories, a, c);
+        a.crash(0);
+        write_plain(a, 0, "k=3");
+        if settings.compaction.is_some() {
+            spill(a);
+            a.advance(10_000);
+        } else {
+            a.call_all([Command::Trim(Trim { partition: a.placement("t", 0).partition, before: Some(Offset(3)) })]);
+        }
+        sync_with(align_histories, a, b);
+        assert!(log(b, 0).iter().all(|(offset, _)| ![1, 2].contains(offset)), "{:?}", log(b, 0));
+
+        set(b, Primary, 2, None);
+        set(c, Mirror, 2, None);
+        assert_eq!(align_histories(b, c, 0), Aligned::From { next: Offset(3), has_orphans: false }, "{settings:?}");
+    }
+}
+
+#[test]
+fn a_mirror_that_has_covered_the_start_of_an_epoch_still_follows_its_source() {
+    let (a, b) = &mut pair_with(&TopicSettings { compaction: Some(Compaction::default()), ..forever() });
+    write_plain(a, 0, "first=1");
+    sync_with(align_histories, a, b);
+    a.crash(0);
+    ["k=1", "k=2"].into_iter().for_each(|text| write_plain(a, 0, text));
+    assert_eq!(align_histories(a, b, 0), Aligned::From { next: Offset(1), has_orphans: false });
+
+    // A read has ended behind the compacted "k=1", and the connection breaks before the next append.
+    let hole = Append { next: Offset(2), batches: Batches::default(), ..next_append(a, b, 0, Offset(1)) };
+    append(b, b.placement("t", 0), hole).unwrap();
+    assert_eq!(align_histories(a, b, 0), Aligned::From { next: Offset(2), has_orphans: false });
 }
 
 #[test]

@@ -141,11 +141,12 @@ impl MirrorOps<'_> {
         let own_ancestry = self.ancestry(partition);
         let divergence = own_ancestry.divergence(ancestry, own.start..own.end, &gaps);
         let by_history = divergence.map(|from| Fork { from, aborted: Vec::new(), gap_end: None });
-        // A source that was a mirror has covered the offsets that a trim took from it with its next batch's epoch, so
-        // that epoch seems to begin too early. The histories know better, if both logs have them.
+        // A mirror never sees the offsets that a trim or a compaction has emptied, and covers them with a neighbour's
+        // leader epoch. An epoch can therefore seem to begin too late here, or too early at a source that was a mirror.
+        // The histories are exact, so the epochs count only where the histories cannot vouch for the last offset.
         let mut compared = source.clone();
         if own_ancestry.agrees_before(ancestry, own.end) {
-            compared.epochs.retain(|(_, first)| *first >= source.start);
+            compared.epochs.clear();
         }
         let fork = lineage::fork(&own, &compared).into_iter().chain(by_history).min_by_key(|fork| fork.from);
         let Some(Fork { from, aborted, gap_end }) = fork else {
