@@ -41,6 +41,7 @@ use crate::log::producers;
 use crate::log::tail::TailEntry;
 use crate::log::transactions::Change;
 use crate::mirror::SiteRole;
+use crate::mirror::ancestry::Ancestry;
 use crate::mirror::table::{SITES, SiteTable};
 use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use crate::tables::copy_positions::{COPY_HISTORIES, COPY_POSITIONS};
@@ -259,12 +260,8 @@ impl State {
                     if let Some(transactions) = &mut partition.transactions {
                         transactions.owe_nothing_before(partition.start);
                     }
-                    // Keep the epoch that contains the start, and all later epochs.
-                    let needed = partition.epochs.partition_point(|(_, first)| *first <= partition.start);
-                    if needed > 1 {
-                        partition.epochs = partition.epochs[needed - 1..].into();
-                    }
                 }
+                self.forget_trimmed_epochs(*partition, lsn);
                 self.trim_ledgers(*partition);
             }
             Entry::TopicPut(topic) => {
@@ -573,6 +570,26 @@ impl State {
                 self.hosted_deleted.remove(&topic);
                 self.forget_copy_positions(topic);
             }
+        }
+    }
+
+    /// Keeps the epoch that contains the partition's start, and all later epochs.
+    ///
+    /// The epochs after a stored ancestry stay too. Without them, the ancestry's last history would seem to have
+    /// written their offsets. A link may know better, because it also learns the histories that a full log cannot
+    /// store, and its mirror would then take its own records for orphans.
+    fn forget_trimmed_epochs(&mut self, id: PartitionId, lsn: Lsn) {
+        let Some(partition) = self.partitions.get(id) else { return };
+        let begun_count = partition.epochs.partition_point(|(_, first)| *first <= partition.start);
+        if begun_count <= 1 {
+            return;
+        }
+        // Read the pair's bytes, because salvage keeps this table undecoded.
+        let stored = self.store(ANCESTRIES).and_then(|store| store.get(&Ancestries::pair(&id, None).key));
+        let stored_epoch = stored.and_then(|bytes| Ancestry::decode(&bytes)).map(|ancestry| ancestry.epoch);
+        let stored_count = partition.epochs.partition_point(|(epoch, _)| stored_epoch.is_none_or(|it| *epoch <= it));
+        if let Some(partition) = self.change(id, lsn) {
+            partition.epochs = partition.epochs[stored_count.min(begun_count - 1)..].into();
         }
     }
 

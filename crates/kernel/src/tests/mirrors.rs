@@ -606,6 +606,26 @@ fn a_mirror_that_has_covered_the_start_of_an_epoch_still_follows_its_source() {
 }
 
 #[test]
+fn a_trim_forgets_no_history_that_follows_the_stored_ancestry() {
+    let a = &mut site(1, &forever());
+    write_plain(a, 0, "stored");
+    assert_eq!(ancestry(a, 0).starts.len(), 1);
+    for text in ["second", "third"] {
+        a.crash(0);
+        write_plain(a, 0, text);
+    }
+    let trim = Command::Trim(Trim { partition: a.placement("t", 0).partition, before: None });
+    a.call_all([trim.clone()]);
+    restart(a);
+    let starts = Vec::from_iter(ancestry(a, 0).starts.iter().map(|start| start.offset.0));
+    assert_eq!(starts, [0, 1, 2, 3]);
+
+    write_plain(a, 0, "fourth");
+    a.call_all([trim]);
+    assert_eq!(end(a, 0).lineage.epochs.len(), 1);
+}
+
+#[test]
 fn a_round_lists_only_the_partitions_that_have_changed() {
     let a = &mut site(1, &forever());
     let mut since = None;

@@ -4,6 +4,7 @@
 //! A partition already lists its leader epochs, and a leader epoch belongs to one opening. Appends therefore do nothing
 //! for histories, and a partition without a link stores nothing. An ancestry is stored once it leaves the shard,
 //! because a trim forgets leader epochs, and at a change of the role, because a mirror holds another site's epochs.
+//! From then on, a trim forgets only the leader epochs that the stored ancestry covers.
 
 use super::{MirrorOps, check_log_capacity};
 use crate::api::command::Ctx;
