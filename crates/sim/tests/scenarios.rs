@@ -124,6 +124,13 @@ fn a_history_that_a_full_log_could_not_store_makes_no_orphans_after_a_trim() {
 }
 
 #[test]
+fn the_late_users_of_a_dead_connection_bring_no_old_password_back() {
+    for seed in [2_002_368, 2_006_278, 2_007_977] {
+        clean("mirrors", seed..seed + 1, 2);
+    }
+}
+
+#[test]
 fn a_lagging_mirror_follows_a_new_primary_that_a_trim_had_overtaken() {
     clean("mirrors", 33..34, 2);
 }

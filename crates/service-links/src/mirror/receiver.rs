@@ -124,6 +124,18 @@ impl Follower<'_> {
         Ok((site_status.role, site_status.term) == (SiteRole::Mirror, self.term))
     }
 
+    /// Ends this connection if another one has taken the home shard's inventory after it.
+    ///
+    /// The calls of a dead connection can arrive after the next connection has stored newer things, and would bring a
+    /// revoked password or an old position back. The home shard refuses even an empty `Apply` of such a connection.
+    async fn check_fence(&self) -> Result<(), Halt> {
+        let home_shard = self.link.home_shard();
+        if self.fenced.contains(&home_shard) {
+            ask_state(self.link, home_shard, state::Request::Apply(Vec::new())).await?;
+        }
+        Ok(())
+    }
+
     async fn carry_out(&mut self, mut calls: Vec<Call>) -> Result<Response, Halt> {
         if matches!(calls[0], Call::Append(_)) {
             return self.append(calls).await.map(|()| Response::Done);
@@ -132,6 +144,9 @@ impl Follower<'_> {
         // Only records name their term to the kernel. The other calls must not reach a site that has moved on.
         if !self.is_mirror().await? {
             return Err(Halt::Outdated);
+        }
+        if matches!(call, Call::Align(_) | Call::AlignHistories(_) | Call::Apply { .. } | Call::Users(_)) {
+            self.check_fence().await?;
         }
         match call {
             Call::Lead { .. } => self.lead_positions = self.own_positions().await?,
@@ -161,7 +176,7 @@ impl Follower<'_> {
             Call::Record(incidents) => self.link.record_their_incidents(incidents).await?,
             Call::Inventory => return self.inventory().await,
             Call::Apply { chunks, record_count } => self.apply(chunks, record_count).await?,
-            Call::Users(chunk) => self.import_users(&chunk).await,
+            Call::Users(chunk) => self.import_users(&chunk).await?,
             Call::Append(_) | Call::Prepare(_) | Call::Copy(_) | Call::Resume(_) | Call::Position { .. } => {
                 return Err(Halt::unfitting());
             }
@@ -388,9 +403,9 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Records must flow even if the users cannot, so a failure is only a blocker.
-    async fn import_users(&mut self, chunk: &[u8]) {
-        if let Err(why) = self.store_users(chunk).await {
+    /// Records must flow even if the users cannot, so a refusal of the users is only a blocker.
+    async fn import_users(&mut self, chunk: &[u8]) -> Result<(), Halt> {
+        if let Err(why) = self.store_users(chunk).await? {
             let blocker = format!("the mirror lacks some users or rules: {why}. Then pause and resume the link");
             self.link.block(IMPORTED_USERS, Some(blocker));
         }
@@ -407,33 +422,41 @@ impl Follower<'_> {
             let warning = format!("the mirror keeps its own users of the same name, such as {names}");
             self.link.warn(LOCAL_USERS, Some(warning));
         }
+        Ok(())
     }
 
     /// Ends only when the catalog shows the chunk, because the next chunk is compared with the catalog.
-    async fn store_users(&mut self, chunk: &[u8]) -> Result<(), String> {
+    /// The inner error is the reason why this site refuses the chunk.
+    async fn store_users(&mut self, chunk: &[u8]) -> Result<Result<(), String>, Halt> {
         let link = self.link;
         let mut refusal = "the users' shard is not available".to_owned();
         for _ in 0..USER_ATTEMPTS_MAX {
             let access = link.catalog().access.clone();
-            let imported = mirrored::import(&link.ctx(), &access, &self.sites.own.id.0, chunk);
-            let mirrored::Imported { input, kept, outdated, .. } = imported.map_err(|error| error.to_string())?;
+            let mirrored::Imported { input, kept, outdated, .. } =
+                match mirrored::import(&link.ctx(), &access, &self.sites.own.id.0, chunk) {
+                    Ok(imported) => imported,
+                    Err(error) => return Ok(Err(error.to_string())),
+                };
             // Each site has its own administrators, such as `guest` and the link's user, so those are no surprise.
             let kept = kept.into_iter().filter(|name| access.user(name).is_none_or(|user| !is_administrator(user)));
             self.kept_names.extend(kept.take(KEPT_NAMES_MAX.saturating_sub(self.kept_names.len())));
             self.outdated_names.extend(outdated.into_iter().take(KEPT_NAMES_MAX - self.outdated_names.len()));
-            let Some(input) = input else { return Ok(()) };
-            self.store_positions().await.map_err(|_| "the vhost's shard is not available")?;
+            let Some(input) = input else { return Ok(Ok(())) };
+            self.store_positions().await?;
+            // The registry refuses the change if the next connection has changed these users since the comparison.
+            // Another attempt would then undo that newer change.
+            self.check_fence().await?;
             match link.ask(ShardId::META, Command::Coordinator { which: ACCESS, input }).await {
                 Reply::Coordinated(Ok(answer)) => match registry::read_answer(&answer) {
                     Ok(_) => continue,
                     Err(why) => refusal = why,
                 },
-                Reply::Coordinated(Err(CoordinatorError::Full(full))) => return Err(full.to_string()),
+                Reply::Coordinated(Err(CoordinatorError::Full(full))) => return Ok(Err(full.to_string())),
                 _ => {}
             }
             link.pause(USER_PAUSE_MS).await;
         }
-        Err(refusal)
+        Ok(Err(refusal))
     }
 }
 

@@ -365,6 +365,11 @@ impl ReplicationOps<'_> {
             None if !self.is_home_shard(ctx.namespace) => {}
             _ => return Err(forgotten()),
         }
+        // A request without chunks only tests that fence, which is volatile. It needs no room and no sync.
+        if chunks.is_empty() {
+            self.journal.reply_now(ctx.connection, request_id, reply(Ok(Answer::Done)));
+            return Ok(());
+        }
         // A request with records has passed admission control, which checks the log capacity. Check it here for the
         // rest.
         if !chunks.iter().any(|chunk| has_records(chunk)) {
