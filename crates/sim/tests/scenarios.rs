@@ -131,6 +131,13 @@ fn the_late_users_of_a_dead_connection_bring_no_old_password_back() {
 }
 
 #[test]
+fn a_promotion_in_the_middle_of_a_failback_may_leave_a_position_ahead_of_the_records() {
+    for seed in [1_505_464, 1_505_874] {
+        clean("mirrors", seed..seed + 1, 1);
+    }
+}
+
+#[test]
 fn a_lagging_mirror_follows_a_new_primary_that_a_trim_had_overtaken() {
     clean("mirrors", 33..34, 2);
 }

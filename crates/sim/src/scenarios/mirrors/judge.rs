@@ -225,8 +225,8 @@ impl Run {
         }
         self.stage.saw_if(!orphans.of_topics.is_empty(), "orphans in a topic");
         self.stage.saw_if(!orphans.of_queues.is_empty(), "orphans in a queue");
-        let committed =
-            work::committed_number(&self.stage.connect(primary)).await.ok_or("the home tells no position")?;
+        let committed = work::group_position(&self.stage.connect(primary)).await.ok_or("the home tells no position")?;
+        let committed = committed.map(|position| position.number);
         let contents = self.contents(primary).await?;
         let position =
             work::copy_position(&self.stage.connect(primary)).await.ok_or("the home tells no copy's position")?;
@@ -242,27 +242,52 @@ impl Run {
     /// Checks guarantee 4 at a site that has just got this site status, before later commits hide a violation.
     pub(super) async fn judge_promoted(&self, site: usize, site_status: SiteStatus) -> Checked {
         let client = self.stage.connect(site);
-        let Some(Some(number)) = work::committed_number(&client).await else { return Ok(()) };
+        let Some(Some(position)) = work::group_position(&client).await else { return Ok(()) };
+        let number = position.number;
         let found = self.read(&client, 0).await?;
         let is_missing = found.is_some_and(|found| found.iter().all(|seen| seen.number != number));
         if !is_missing || self.site_status(site) != Some(site_status) {
             return Ok(());
         }
-        // A site in the middle of its failback may have set the whole partition aside, and not yet have copied it anew.
         let is_repeated_promotion = self.book.borrow().promotion_count > 1;
         if is_repeated_promotion {
-            let partitions = self.partitions_with_orphans(site).await;
+            let is_explained = self.is_left_by_failback(site, position).await;
             // As above, a site that has gone down or has changed its role meanwhile proves nothing.
-            if self.site_status(site) != Some(site_status) {
-                return Ok(());
-            }
-            let partitions = partitions?;
-            let mut set_aside = partitions.iter().filter(|(row, _)| row.kept.is_some());
-            if set_aside.any(|(_, records)| records.iter().any(|seen| seen.number == number)) {
+            if self.site_status(site) != Some(site_status) || is_explained? {
                 return Ok(());
             }
         }
         Err(ahead(number))
+    }
+
+    /// True if a promotion in the middle of a failback explains why this site lacks the record before a position.
+    ///
+    /// The site may have set the whole partition aside, and not yet have copied it anew. Or an earlier primary has kept
+    /// a position behind its own orphans, and has passed it on. That record lies in the gap of an earlier promotion.
+    async fn is_left_by_failback(&self, site: usize, position: work::GroupPosition) -> Result<bool, String> {
+        let client = self.stage.connect(site);
+        let home_shard = client.catalog().ok_or("a site is down")?.home_shard(client.ctx.namespace);
+        let (_, place) = client.placement("log", 0).ok_or("a site is down")?;
+        let ask = async |shard, request| match ask_mirror(&client, shard, mirror::Request::Logs(request)).await {
+            Some(mirror::Answer::Logs(Ok(answer))) => Some(answer),
+            _ => None,
+        };
+        let Some(logs::Answer::Kept(kept)) = ask(home_shard, logs::Request::Kept).await else {
+            return Err("a site lists no topics that are set aside".to_owned());
+        };
+        for at in kept.iter().flat_map(|topic| &topic.partitions) {
+            let records = self.stage.read_partition(site, (at.shard, at.partition)).await?;
+            if records.iter().any(|seen| seen.number == position.number) {
+                return Ok(true);
+            }
+        }
+        let Some(logs::Answer::Extents(extents)) =
+            ask(place.shard, logs::Request::Extents(vec![place.partition])).await
+        else {
+            return Err("a site tells no gaps".to_owned());
+        };
+        let mut earlier_gaps = extents.iter().flatten().flat_map(|extent| extent.gaps.iter().rev().skip(1));
+        Ok(earlier_gaps.any(|gap| gap.start < position.offset && position.offset <= gap.end))
     }
 
     async fn contents(&self, site: usize) -> Result<Contents, String> {

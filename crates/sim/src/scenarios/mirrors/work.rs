@@ -326,12 +326,22 @@ async fn ask_groups(client: &Client, ask: &Ask) -> Option<Answer> {
     }
 }
 
-/// The number of the record behind which the group stands, if the group has committed. `None` without an answer.
-pub(super) async fn committed_number(client: &Client) -> Option<Option<u64>> {
+#[derive(Clone, Copy)]
+pub(super) struct GroupPosition {
+    pub offset: Offset,
+    /// The number of the record before that offset.
+    pub number: u64,
+}
+
+/// The group's position, if the group has committed. `None` without an answer.
+pub(super) async fn group_position(client: &Client) -> Option<Option<GroupPosition>> {
     let group = GROUP.into();
     let member_id = "".into();
     let fetch = FetchOffsets { group, topics: None, member_id, member_epoch: -1, require_stable: false };
     let Answer::FetchedOffsets(fetched) = ask_groups(client, &Ask::FetchOffsets(fetch)).await? else { return None };
     let mut offsets = fetched.topics.iter().flat_map(|topic| &topic.partitions);
-    (fetched.error_code == 0).then(|| offsets.find_map(|offset| offset.metadata.as_str().parse().ok()))
+    let position = offsets.find_map(|found| {
+        Some(GroupPosition { offset: Offset(found.offset as u64), number: found.metadata.as_str().parse().ok()? })
+    });
+    (fetched.error_code == 0).then_some(position)
 }
