@@ -2,13 +2,16 @@
 //! Share groups against real shards: membership, sessions, acknowledgements, configs, offsets and bad input.
 
 use super::client::{Client, batch_of, produce_request, text};
+use crate::share_session::ledger_name;
 use crate::wire::messages::share_acknowledge::*;
 use crate::wire::messages::share_fetch::*;
 use crate::wire::messages::share_group_describe::*;
 use crate::wire::messages::share_group_heartbeat::*;
 use crate::wire::messages::share_group_offsets::*;
 use crate::wire::{ApiKey, Text, Uuid};
+use contract::Stream as _;
 use kafka_protocol::messages as oracle;
+use kernel::api::lease::{LedgerAction, Manage, Start};
 use model::batch::{HEADER_BYTES, Header, Records};
 
 const ACCEPT: i8 = 1;
@@ -698,4 +701,23 @@ fn descriptions_follow_resets_and_leave_a_deleted_topic_out() {
     let described = a.describe();
     assert_eq!((described.error_code, described.members[0].assignment.topic_partitions.len()), (0, 0));
     assert_eq!(a.offsets(), []);
+}
+
+#[test]
+fn a_node_with_an_old_catalog_describes_the_offsets_on_every_shard() {
+    use oracle::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Wanted;
+    let mut client = Client::several(4, 1).remove(0);
+    let old = client.kernel.catalog();
+    client.make_topic("t", 4);
+    for at in (0..4).map(|index| client.placement("t", index)) {
+        let group = Some(ledger_name("g"));
+        let open = Manage { group, partitions: vec![at.partition], action: LedgerAction::Open(Start::First) };
+        client.call_shard(at.shard, kernel::Command::Ledgers(Box::new(open)));
+    }
+    let wanted = Wanted::default().with_group_id(text("g").into()).with_topics(None);
+    client.write(0, 0, &oracle::DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted]));
+    client.session.handle_input(client.now, &old, &mut client.input);
+    client.run();
+    let (_, answer) = client.receive::<oracle::DescribeShareGroupOffsetsRequest>(0).unwrap();
+    assert_eq!(answer.groups[0].topics[0].partitions.len(), 4);
 }

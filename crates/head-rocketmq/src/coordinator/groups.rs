@@ -9,7 +9,7 @@ use crate::support::{self, Subject};
 use crate::tunables::Tunable;
 use bytes::Bytes;
 use kernel::auth::Action;
-use model::{NamespaceId, TopicId};
+use model::NamespaceId;
 use std::collections::BTreeMap;
 
 /// Larger settings are rejected, because every consumer's session reads them.
@@ -96,7 +96,6 @@ impl Registry {
         terms: TopicTerms,
     ) -> Result<(), Error> {
         by.needs_group(group, Action::AlterSettings)?;
-        self.check_topic(by, topic)?;
         let before = self.terms(by, group, topic).unwrap_or_default();
         self.put(key(Kind::Terms, by, group).bytes(&topic), &terms, &[])?;
         audit_settings(by, group, &before, &terms);
@@ -111,7 +110,6 @@ impl Registry {
         queue: u32,
     ) -> Result<Option<u64>, Error> {
         by.needs_group(group, Action::Describe)?;
-        self.check_topic(by, topic)?;
         Ok(self.pairs.get(&offset_key(by, group, topic, queue)))
     }
 
@@ -148,17 +146,7 @@ impl Registry {
         if !self.has_group(by, group) {
             return Err(Error::NoGroup(group.to_owned()));
         }
-        self.check_topic(by, topic)?;
         offsets.iter().try_for_each(|(queue, offset)| self.put(offset_key(by, group, topic, *queue), offset, &[]))
-    }
-
-    /// Refuses the id of a deleted topic, until the client's node has heard of the deletion.
-    ///
-    /// That node turns a name into an id with its own catalog, which is old if the node is cut off. The name may belong
-    /// to a new topic by now. An offset under the old id would be acknowledged, never found, and never removed.
-    fn check_topic(&self, by: Caller<'_>, topic: [u8; 16]) -> Result<(), Error> {
-        // Unchecked: the client's node has checked the right on the topic.
-        self.catalog.by_id(&by.ctx.as_system(), TopicId(topic)).map(drop).ok_or(Error::Busy)
     }
 
     pub(super) fn has_group(&self, by: Caller<'_>, group: &str) -> bool {

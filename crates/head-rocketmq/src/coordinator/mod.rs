@@ -53,7 +53,7 @@ const SWEEP_MS: u64 = 5_000;
 pub struct Registry {
     declared: Declared,
     access: Arc<Access>,
-    /// The latest catalog of the home shard. It causes only refusals that clients repeat, so no reply waits for it.
+    /// The latest catalog of the home shard. It causes only refusals as busy, so no reply waits for it.
     catalog: Catalog,
     /// See [`ShardChange::ExpiryHold`].
     is_expiry_held: bool,
@@ -116,8 +116,21 @@ impl Registry {
         }
     }
 
+    /// Refuses the id of a deleted topic, until the client's node has heard of the deletion.
+    ///
+    /// That node turns a name into an id with its own catalog, which is old if the node is cut off. The name may belong
+    /// to a new topic by now. An offset under the old id would be acknowledged, never found, and never removed, and a
+    /// read under that id would miss what is stored for the new topic.
+    fn check_topic(&self, by: Caller<'_>, topic: [u8; 16]) -> Result<(), Error> {
+        // Unchecked: the client's node has checked the right on the topic.
+        self.catalog.by_id(&by.ctx.as_system(), TopicId(topic)).map(drop).ok_or(Error::Busy)
+    }
+
     /// `None` means that a later decision answers.
     fn dispatch(&mut self, by: Caller<'_>, verb: Verb, attachment: Bytes) -> Result<Option<Bytes>, Error> {
+        if let Some(topic) = verb.topic_id() {
+            self.check_topic(by, topic)?;
+        }
         match verb {
             Verb::Group { group } => now(self.group(by, &group)),
             Verb::Groups => now(Ok(self.groups(by))),

@@ -214,6 +214,29 @@ impl Verb {
         }
     }
 
+    /// The topic that the client's node has looked up for this verb, possibly in an outdated catalog.
+    pub(super) fn topic_id(&self) -> Option<[u8; 16]> {
+        use Verb::*;
+        match self {
+            Terms { topic_id, .. }
+            | PutTerms { topic_id, .. }
+            | Offset { topic_id, .. }
+            | Commit(Committed { topic_id, .. })
+            | Advance(Committed { topic_id, .. })
+            | Reset { topic_id, .. }
+            | Prepare(Half { topic_id, .. })
+            | Reading { topic_id, .. } => Some(*topic_id),
+            Offsets { topic_id, .. } => *topic_id,
+            // A report counts for many topics, and its numbers are neither stored nor acknowledged to a client.
+            Report(_) | Traffic => None,
+            Group { .. } | Groups | AutoCreateGroup { .. } | PutGroup { .. } | DeleteGroup { .. } => None,
+            AllTerms { .. } | Join(_) | Rejoin(_) | Leave { .. } | Clients(_) | Members { .. } => None,
+            Subscription { .. } | Lock { .. } | HasLock { .. } | ClaimLite { .. } | Unlock { .. } => None,
+            Listen | Reply { .. } | Call { .. } | Answer { .. } | Decide { .. } => None,
+            Tuned(_) | Tunings | Tune(_) | Values { .. } | PutValue { .. } | Purge => None,
+        }
+    }
+
     fn is_query(&self) -> bool {
         use Verb::{Clients, Group, Groups, Members, Offsets, Subscription, Values};
         matches!(

@@ -25,7 +25,7 @@ use kernel::auth::Action;
 use kernel::telemetry::refusal::Values;
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const PARTITIONS_MAX: usize = 200_000;
@@ -46,15 +46,20 @@ async fn managed(asked: Asked) -> Result<Vec<LedgerStats>, Refusal> {
 
 /// Applies `action` to the group's ledgers on every shard of the namespace, and returns the ledgers that remain.
 pub async fn on_all_shards(task: &Task, group: &Text, action: LedgerAction) -> Result<Ledgers, Refusal> {
-    let shards: Vec<ShardId> = task.catalog().shards_of(task.ctx.namespace).collect();
-    let asked: Vec<Asked> = shards.into_iter().map(|shard| manage(task, group, shard, Vec::new(), action)).collect();
     let mut ledgers = Ledgers::new();
-    for one in asked {
-        for stats in managed(one).await? {
-            ledgers.entry(stats.source.clone()).or_default().insert(stats.index as i32, stats);
+    let mut asked_shards = BTreeSet::new();
+    // A node that was cut off gets the present catalog only with the replies, and that catalog may name more shards.
+    loop {
+        let shards = Vec::from_iter(task.catalog().shards_of(task.ctx.namespace).filter(|it| asked_shards.insert(*it)));
+        if shards.is_empty() {
+            return Ok(ledgers);
+        }
+        for asked in Vec::from_iter(shards.into_iter().map(|shard| manage(task, group, shard, Vec::new(), action))) {
+            for stats in managed(asked).await? {
+                ledgers.entry(stats.source.clone()).or_default().insert(stats.index as i32, stats);
+            }
         }
     }
-    Ok(ledgers)
 }
 
 pub async fn describe(task: VerbTask, request: DescribeShareGroupOffsetsRequest) -> Finish {

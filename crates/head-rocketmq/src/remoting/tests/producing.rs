@@ -8,7 +8,7 @@ use crate::groups::Committed;
 use crate::message::Codec;
 use crate::remoting::wire::{Frame, code, stored};
 use crate::{RocketMq, ids};
-use contract::{Event, Head, Session, Submission};
+use contract::{Event, Head, Session, Stream, Submission};
 use kernel::api::queue::{Bind, BindTo, DeclareExchange, DeclareQueue, ExchangeSettings};
 use kernel::auth::{Action, Kind, Names, Principal, Rule};
 use kernel::routing;
@@ -175,12 +175,32 @@ fn a_node_that_still_knows_a_deleted_topic_can_neither_commit_nor_query_its_offs
         Verb::Advance(committed()),
         Verb::Reset { group: group(), topic: "t".to_owned(), topic_id, offsets: vec![(0, 7)] },
         Verb::Offset { group: group(), topic_id, queue: 0 },
+        Verb::Offsets { group: Some(group()), topic_id: Some(topic_id) },
+        Verb::Terms { group: group(), topic_id },
         Verb::PutTerms { group: group(), topic_id, terms: Default::default() },
+        Verb::Reading { group: group(), topic_id },
     ] {
         let command = Command::Coordinator { which: NUMBER, input: verb.encode(&[]) };
         let events = submit(&mut world, Principal::Anonymous, command);
         let [Event::Reply(_, Reply::Coordinated(Ok(reply)))] = &events[..] else { panic!("{events:?}") };
         assert_eq!(read_answer::<Option<u64>>(reply), Err(Error::Busy), "{verb:?}");
+    }
+}
+
+#[test]
+fn a_query_through_a_node_with_an_old_catalog_finds_the_committed_offset() {
+    let mut world = World::new();
+    let with_deleted_topic = world.shards.kernel.catalog.clone();
+    world.ok(request(215, ""));
+    let without_topic = world.shards.kernel.catalog.clone();
+    world.ok(send("new", "", ""));
+    world.ok(request(15, "commitOffset=1"));
+    for old in [with_deleted_topic, without_topic] {
+        let now = world.shards.now;
+        world.clients[0].session.handle_input(now, &old, &mut request(14, "").to_bytes()[..].into());
+        let answer = world.write(0, []).remove(0);
+        assert_eq!((answer.code, &*answer.remark), (0, ""));
+        assert_eq!(field(&answer, "offset"), "1");
     }
 }
 

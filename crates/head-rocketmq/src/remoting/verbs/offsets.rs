@@ -44,7 +44,21 @@ pub(super) async fn earliest_store_time(call: Call) -> Response {
     Ok(Frame::success().with("timestamp", store_ms.unwrap_or(-1)))
 }
 
+/// Old Java clients, such as 4.5.2, take every refusal of this request for "no offset", and then skip to the queue's
+/// end. A refusal that an outdated catalog may have caused is therefore checked again, after a reply of the home shard:
+/// a node that was cut off gets the present catalog before that reply.
 pub(super) async fn committed(call: Call) -> Response {
+    match query_committed(&call).await {
+        Err(refusal) if [code::SYSTEM_BUSY, code::TOPIC_NOT_EXIST].contains(&refusal.code) => {
+            // Any reply serves, also a refusal.
+            drop(call.broker.describe_group(call.text("consumerGroup")?).await);
+            query_committed(&call).await
+        }
+        response => response,
+    }
+}
+
+async fn query_committed(call: &Call) -> Response {
     let group = call.text("consumerGroup")?;
     let topic = call.topic(Action::Describe)?;
     let queue = call.number("queueId")?;
@@ -55,7 +69,7 @@ pub(super) async fn committed(call: Call) -> Response {
     }
     let offset = match call.broker.resume_offset(group, &topic, queue).await? {
         Some(offset) => offset,
-        None if call.get("setZeroIfNotFound") != Some("false") && is_young(&call, &topic, queue).await? => 0,
+        None if call.get("setZeroIfNotFound") != Some("false") && is_young(call, &topic, queue).await? => 0,
         // Tools compare this text.
         None => {
             return Err(Refusal::new(
