@@ -138,6 +138,11 @@ fn a_promotion_in_the_middle_of_a_failback_may_leave_a_position_ahead_of_the_rec
 }
 
 #[test]
+fn the_late_inventory_of_a_dead_connection_makes_no_queue_cross_again() {
+    clean("mirrors", 4_002_397..4_002_398, 2);
+}
+
+#[test]
 fn a_lagging_mirror_follows_a_new_primary_that_a_trim_had_overtaken() {
     clean("mirrors", 33..34, 2);
 }

@@ -600,6 +600,36 @@ fn a_restored_site_that_has_used_a_queues_offsets_again_loses_no_record() {
 }
 
 #[test]
+fn an_inventory_from_before_a_switch_begins_no_fork() {
+    const DEAD: u64 = LINK + 1;
+    for switch_count in [1, 2] {
+        let (mut primary, mut mirror) = linked([plain("q")]);
+        let dead_shard = primary.home_shard();
+        state_answer(primary.ask_at(dead_shard, DEAD, Request::Begin.command())).unwrap();
+        let listed = mirror.request(mirror.home_shard(), Request::Inventory { is_first: true });
+        let Ok(Answer::Inventory { chunks, .. }) = listed else { panic!("{listed:?}") };
+        let mut sites = [&mut primary, &mut mirror];
+        for term in 2..2 + switch_count {
+            sites.swap(0, 1);
+            let [leader, follower] = &mut sites;
+            follower.set(SiteRole::Mirror, term, None);
+            leader.set(SiteRole::Primary, term, None);
+            connect(leader, follower);
+            leader.succeed([send(to_queue("q", "new"))]);
+            round(leader, follower);
+        }
+
+        let late = Request::Compare(chunks.into_iter().map(|chunk| chunk.bytes).collect());
+        let answer = state_answer(primary.ask_at(dead_shard, DEAD, late.command()));
+        let (leader, follower) =
+            if switch_count == 1 { (&mut mirror, &mut primary) } else { (&mut primary, &mut mirror) };
+        connect(leader, follower);
+        assert_eq!(record_count(&round(leader, follower)), 0);
+        assert!(matches!(answer, Err(Error::OutOfStep(_))), "{answer:?}");
+    }
+}
+
+#[test]
 fn a_namespace_that_becomes_a_mirror_keeps_its_own_messages_as_orphans() {
     let mut primary = Site::primary();
     let mut mirror = Site::primary();

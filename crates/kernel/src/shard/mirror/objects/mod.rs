@@ -74,6 +74,8 @@ pub(in crate::shard) struct Replication {
 #[derive(Debug)]
 struct Following {
     follower: Follower,
+    /// The site's term at `Begin`.
+    term: u64,
     /// The open `Follow`.
     request_id: Option<RequestId>,
     /// The number of the read that the follower waits for.
@@ -217,9 +219,9 @@ impl ReplicationOps<'_> {
             self.journal.log(branch.entry(namespace));
         }
         self.journal.followed().0.insert(key, Marks::default());
-        self.replication
-            .followers
-            .insert(key, Following { follower: Follower::new(namespace), request_id: None, read: None });
+        let term = self.journal.state().sites().site_status(namespace).term;
+        let following = Following { follower: Follower::new(namespace), term, request_id: None, read: None };
+        self.replication.followers.insert(key, following);
         Ok(())
     }
 
@@ -253,6 +255,13 @@ impl ReplicationOps<'_> {
     }
 
     fn compare(&mut self, ctx: &Ctx, rows: &[Bytes]) -> Result<(), Error> {
+        // The inventory of a dead connection can arrive after a switch. Its stamps would then look as if the other site
+        // had lost the pages that it has sent since, and this site would begin a fork.
+        let following = self.replication.followers.get(&(ctx.namespace, ctx.connection)).ok_or_else(forgotten)?;
+        let status = self.journal.state().sites().site_status(ctx.namespace);
+        if self.is_home_shard(ctx.namespace) && (status.role == SiteRole::Mirror || status.term != following.term) {
+            return Err(Error::OutOfStep("this site's role has changed".into()));
+        }
         self.compare_stamps(ctx, rows)?;
         self.with_follower((ctx.namespace, ctx.connection), |follower, journal, marks| {
             rows.iter().try_for_each(|row| match decode(row) {
