@@ -143,6 +143,11 @@ fn the_late_inventory_of_a_dead_connection_makes_no_queue_cross_again() {
 }
 
 #[test]
+fn a_mirror_with_orphans_may_keep_trimmed_records_that_its_new_primary_never_got() {
+    clean("mirrors", 4_005_974..4_005_975, 2);
+}
+
+#[test]
 fn a_lagging_mirror_follows_a_new_primary_that_a_trim_had_overtaken() {
     clean("mirrors", 33..34, 2);
 }

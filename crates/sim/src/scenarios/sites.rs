@@ -24,7 +24,7 @@ use kernel::routing::{self, Arguments};
 use kernel::{Command, Reply};
 use model::batch::{self, Batch, Marker, NewRecord, Numbering};
 use model::{PartitionId, TopicId};
-use service_links::incidents::IncidentKind;
+use service_links::incidents::{Incident, IncidentKind};
 use service_links::report::State;
 use service_links::requests::{Request, Verb};
 use service_links::verification::Options as VerifyOptions;
@@ -212,8 +212,8 @@ pub async fn crash_all(stage: &Stage) {
 
 /// Verifies every link at both of its sites. Fails if this or any earlier verification has found a difference.
 ///
-/// The judges have compared the sites by then, so a difference is a false alarm unless `is_expected` knows its text.
-pub async fn verify_links(stage: &Stage, is_expected: impl Fn(&str) -> bool) -> Checked {
+/// The judges have compared the sites by then, so a difference is a false alarm unless `is_expected` knows it.
+pub async fn verify_links(stage: &Stage, is_expected: impl Fn(&Incident) -> bool) -> Checked {
     for site in 0..stage.site_count() {
         let attempt = async || {
             let client = stage.connect(site);
@@ -235,7 +235,7 @@ pub async fn verify_links(stage: &Stage, is_expected: impl Fn(&str) -> bool) -> 
         };
         let links = stage.insist(attempt).await?;
         let mut incidents = links.iter().flat_map(|shown| shown.link.incidents.all()).map(|it| &it.incident);
-        if let Some(found) = incidents.find(|it| it.kind == IncidentKind::Differs && !is_expected(&it.detail)) {
+        if let Some(found) = incidents.find(|it| it.kind == IncidentKind::Differs && !is_expected(it)) {
             return Err(format!("a verification has found a difference at site {site}: {found:?}"));
         }
     }

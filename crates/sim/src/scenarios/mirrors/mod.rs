@@ -25,6 +25,7 @@ use kernel::{Command, Reply, ledger::queue};
 use model::{ShardId, TopicId};
 use plan::{At, Crash, Options, Step};
 use service_links::definitions::{Direction, Kind, Mirroring, Order};
+use service_links::incidents::Incident;
 use service_links::report::State;
 use service_links::requests::{Request, Verb};
 use std::cell::{Cell, RefCell};
@@ -106,7 +107,11 @@ impl Run {
             .await?;
         stage.insist(async || self.judge().await).await?;
         // A former primary site does not get back the records that only it has trimmed.
-        let is_expected = |detail: &str| self.options.has_promotions && detail.contains("lacks the offsets before");
+        // And a site with orphans follows no trim beyond them, so it keeps records that a lagging site never gets.
+        let is_expected = |Incident { object, detail, .. }: &Incident| {
+            let is_untrimmed = object.starts_with("topic brief,") && detail.contains("only the mirror has a record");
+            self.options.has_promotions && (is_untrimmed || detail.contains("lacks the offsets before"))
+        };
         sites::verify_links(stage, is_expected).await
     }
 
