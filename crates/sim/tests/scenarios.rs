@@ -148,6 +148,11 @@ fn a_mirror_with_orphans_may_keep_trimmed_records_that_its_new_primary_never_got
 }
 
 #[test]
+fn a_wide_publish_under_format_3_reaches_its_log_and_its_queues_together() {
+    clean("mirrors", 6_007_312..6_007_313, 2);
+}
+
+#[test]
 fn a_lagging_mirror_follows_a_new_primary_that_a_trim_had_overtaken() {
     clean("mirrors", 33..34, 2);
 }

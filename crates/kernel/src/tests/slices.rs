@@ -186,9 +186,11 @@ fn a_hand_over_completes_a_copy_and_an_older_format_stores_none() {
     while system.sync(usize::MAX) {}
     assert_eq!((system.members[0].shard.is_quiet(), has_pairs(&system), appended_count(&system)), (true, false, 6));
 
-    let mut system = bound(ShardConfig { format: FormatGate::new(Format::V3), ..config() });
-    system.submit(ShardId::META, 1, 1, commit(route("t", "x")));
-    assert_eq!((has_pairs(&system), appended_count(&system)), (false, 6));
+    for cause in [commit, send] {
+        let mut system = bound(ShardConfig { format: FormatGate::new(Format::V3), ..config() });
+        system.submit(ShardId::META, 1, 1, cause(route("t", "x")));
+        assert_eq!((has_pairs(&system), appended_count(&system)), (false, 6));
+    }
 }
 
 #[test]

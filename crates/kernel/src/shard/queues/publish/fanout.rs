@@ -292,10 +292,12 @@ impl QueueOps<'_> {
     }
 
     /// True if a wide publish also reaches a log. A crash must not leave the records in that log without the queues.
+    /// That also holds where a copy gets no slices, such as under format 3.
     #[cold]
     pub(super) fn goes_as_copy(&self, plan: &Plan<'_>) -> bool {
         let is_log = |id: &PartitionId| self.journal.state().topics.of_log(*id).is_some();
-        self.is_wide_copy(&plan.queues, plan.batch()) && (plan.conversions.is_some() || plan.queues.iter().any(is_log))
+        let is_stored = self.storing(plan.batch()) == Intake::Append;
+        is_stored && (plan.conversions.is_some() || plan.queues.iter().any(is_log))
     }
 
     /// True if the unfinished fan-outs use more than half of their memory bound. Wide dead letters then wait.
