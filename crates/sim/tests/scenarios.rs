@@ -143,8 +143,9 @@ fn the_late_inventory_of_a_dead_connection_makes_no_queue_cross_again() {
 }
 
 #[test]
-fn a_mirror_with_orphans_may_keep_trimmed_records_that_its_new_primary_never_got() {
+fn a_site_with_orphans_may_keep_trimmed_records_that_another_site_never_got() {
     clean("mirrors", 4_005_974..4_005_975, 2);
+    clean("mirrors", 5_502_344..5_502_345, 1);
 }
 
 #[test]

@@ -109,7 +109,9 @@ impl Run {
         // A former primary site does not get back the records that only it has trimmed.
         // And a site with orphans follows no trim beyond them, so it keeps records that a lagging site never gets.
         let is_expected = |Incident { object, detail, .. }: &Incident| {
-            let is_untrimmed = object.starts_with("topic brief,") && detail.contains("only the mirror has a record");
+            let is_one_sided =
+                ["only the mirror has a record", "the mirror lacks the record"].map(|it| detail.contains(it));
+            let is_untrimmed = object.starts_with("topic brief,") && is_one_sided.contains(&true);
             self.options.has_promotions && (is_untrimmed || detail.contains("lacks the offsets before"))
         };
         sites::verify_links(stage, is_expected).await
