@@ -310,7 +310,8 @@ pub(super) fn fold<'a>(
     let mut state = State::new(Catalog::new(Arc::from([])), partition_move_tables());
     let name = loaded.number.map(|number| BlobName { shard, kind: BlobKind::Checkpoint, number });
     let checkpoint = name.map_or_else(|| "no checkpoint".to_owned(), |name| name.to_string());
-    for (key, value) in &loaded.objects {
+    let mut objects = loaded.objects.cursor();
+    while let Some((key, value)) = objects.next_object() {
         // `check_checkpoints` has reported undecodable objects.
         let Ok(object) = Object::decode(key, value) else { continue };
         // Coordinator pairs are opaque here.
@@ -376,7 +377,7 @@ pub(super) fn check_segments(
             report.add(Finding::damage(name, None, what, CLOSED));
         }
     }
-    let compacted = known.map(|(loaded, _)| compacted_of(&loaded.objects)).unwrap_or_default();
+    let compacted = known.map(|(loaded, _)| compacted_of(&loaded.objects.to_map())).unwrap_or_default();
     let mut runs: BTreeMap<PartitionId, Vec<(Run, BlobName)>> = BTreeMap::new();
     for (name, length) in files {
         let is_live = known.is_none() || listed.contains(&name.number);

@@ -133,7 +133,7 @@ impl<P: Copy> Reader<P> {
     /// Decodes the next complete range. A range that `decode` rejects is read again before the error counts.
     pub(crate) fn poll_decoded<T>(
         &mut self,
-        decode: impl Fn(P, &[u8]) -> Result<T, OpenError>,
+        decode: impl Fn(P, &Bytes) -> Result<T, OpenError>,
     ) -> Option<(P, Result<T, OpenError>)> {
         loop {
             let mut wanted = self.complete.pop_front()?;

@@ -764,13 +764,9 @@ impl State {
     }
 
     /// Reserves capacity for a checkpoint's partitions and queues, to avoid rehashing during the load.
-    pub(crate) fn reserve(&mut self, objects: &BTreeMap<ObjectKey, Vec<u8>>) {
-        let partitions = objects.iter().filter(|(key, _)| key.kind == object::PARTITION);
-        let (count, queues) = partitions.fold((0, 0), |(count, queues), (_, value)| {
-            (count + 1, queues + usize::from(value.starts_with(&TopicId::NONE.0)))
-        });
-        self.partitions.by_id.reserve(count);
-        self.queue_names.reserve(queues);
+    pub(crate) fn reserve(&mut self, partition_count: usize, queue_count: usize) {
+        self.partitions.by_id.reserve(partition_count);
+        self.queue_names.reserve(queue_count);
     }
 
     fn load_route(&mut self, change: RouteChange) {

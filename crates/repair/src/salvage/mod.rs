@@ -259,7 +259,7 @@ impl ShardSalvage {
         let broken = chain.as_ref().err().cloned();
         if let Ok(loaded) = chain {
             refuse_newer(self.shard, &loaded, std::iter::empty(), self.coordinators)?;
-            (objects, self.lsn, self.epoch) = (loaded.objects, loaded.lsn, loaded.epoch);
+            (objects, self.lsn, self.epoch) = (loaded.objects.to_map(), loaded.lsn, loaded.epoch);
             self.lsn_reached = self.lsn;
             self.listed.extend(loaded.segments);
             certain.extend(loaded.leftovers);

@@ -39,7 +39,8 @@ pub fn check_known<'a>(
         Err(FormatError::Newer { feature })
     };
     let mut previous_kind = None;
-    for (key, value) in &checkpoints.objects {
+    let mut objects = checkpoints.objects.cursor();
+    while let Some((key, value)) = objects.next_object() {
         let checked = match key.key.split_first() {
             Some((which, pair_key)) if key.kind == object::PAIR => check_pair(*which, pair_key, Some(value)),
             // Objects are sorted by kind, and one object shows whether its kind is known.

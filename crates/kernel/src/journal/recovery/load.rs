@@ -65,9 +65,9 @@ impl Loaded {
         self.closed.keys().next_back().map(|number| ShardEpoch((number >> 32) as u32))
     }
 
-    /// Number of objects in the checkpoint.
+    /// Number of objects in the checkpoint's base and deltas.
     pub fn objects(&self) -> usize {
-        self.checkpoints.objects.len()
+        self.checkpoints.objects.stored_count()
     }
 
     /// Number of live segments.

@@ -25,7 +25,7 @@ use crate::auth::registry::Registry;
 use crate::catalog::Catalog;
 use crate::collections::timer::Wheel;
 use crate::format::v1::entry::{Entries, Entry};
-use crate::format::v1::object::{Compacted, Object};
+use crate::format::v1::object::{Compacted, Object, PARTITION};
 use crate::format::v1::segment::SegmentIndex;
 use crate::journal::Journal;
 use crate::journal::read::cold::Cold;
@@ -33,13 +33,14 @@ use crate::journal::spill::compaction::Compaction;
 use crate::journal::spill::{Spill, run_refs};
 use crate::journal::write::release::Release;
 use crate::log::tail::Tail;
+use crate::segments::checkpoint::ChainObjects;
 use crate::segments::table::Segments;
 use crate::state::State;
 use crate::state::stores::{HostedStore, kernel_stores};
 use crate::tables::outbox::Outbox;
 use model::planted::{Bug, planted};
 use model::storage::{BlobKind, BlobName, WalOpened};
-use model::{Corrupt, Now, PartitionId, ShardId};
+use model::{Corrupt, Now, PartitionId, ShardId, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 
 pub(crate) fn open(
@@ -50,7 +51,7 @@ pub(crate) fn open(
     now: Now,
 ) -> Result<Journal, OpenError> {
     check_reach(&config, &loaded, &wal)?;
-    let Loaded { mut checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
+    let Loaded { checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
 
     let originals: std::sync::Arc<[_]> =
         coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
@@ -64,10 +65,11 @@ pub(crate) fn open(
     let name = checkpoints.number.map_or(String::new(), |number| {
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()
     });
-    state.reserve(&checkpoints.objects);
-    // Each object is freed at once, so that the growing state reuses its memory.
-    for (key, value) in std::mem::take(&mut checkpoints.objects) {
-        let object = Object::decode(&key, &value).map_err(|error| error.named(&name))?;
+    let (partition_count, queue_count) = count_partitions(&checkpoints.objects);
+    state.reserve(partition_count, queue_count);
+    let mut objects = checkpoints.objects.cursor();
+    while let Some((key, value)) = objects.next_object() {
+        let object = Object::decode(key, value).map_err(|error| error.named(&name))?;
         match object {
             Object::Spill { segment_next: next } => segment_next = segment_next.max(next),
             Object::Compacted(id, row) => drop(compacted.insert(id, row)),
@@ -142,6 +144,20 @@ pub(crate) fn open(
     journal.start_clock(now);
     journal.start_maintenance(now);
     Ok(journal)
+}
+
+/// Returns the number of partitions, and how many of them belong to queues.
+fn count_partitions(objects: &ChainObjects) -> (usize, usize) {
+    let mut partition_count = 0;
+    let mut queue_count = 0;
+    let mut objects = objects.cursor();
+    while let Some((key, value)) = objects.next_object().filter(|(key, _)| key.kind <= PARTITION) {
+        if key.kind == PARTITION {
+            partition_count += 1;
+            queue_count += usize::from(value.starts_with(&TopicId::NONE.0));
+        }
+    }
+    (partition_count, queue_count)
 }
 
 /// Gives each partition its live runs. Fails if runs overlap or pass the partition's end.

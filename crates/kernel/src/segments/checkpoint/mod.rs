@@ -1,16 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Finds and merges a shard's checkpoints during recovery.
 //!
-//! Owns: which files are read or skipped, and how deltas apply to their base.
+//! Owns: which files are read or skipped. `objects.rs` applies the deltas to their base.
 //! Must not know: the layout (`format/v1/checkpoint/`), what an object means, or where the WAL starts.
+
+mod objects;
+
+pub use objects::{ChainCursor, ChainObjects};
 
 use crate::api::error::OpenError;
 use crate::format::FormatError;
-use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
+use crate::format::v1::checkpoint::CheckpointState;
 use crate::format::v1::head::HEAD_BYTES;
 use crate::segments::read_blob::{self, READS_MAX, Range, Reader, Reading};
+use bytes::Bytes;
 use model::storage::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
+use objects::VerifiedFile;
 use std::collections::BTreeMap;
 
 /// The newest state that could be read.
@@ -29,7 +35,7 @@ pub struct LoadedCheckpoints {
     /// Live segments, ascending.
     pub segments: Vec<u64>,
     /// The base with all deltas applied.
-    pub objects: BTreeMap<ObjectKey, Vec<u8>>,
+    pub objects: ChainObjects,
     /// The highest number of any checkpoint file, valid or not. The next checkpoint must exceed it.
     pub highest_number: u64,
     /// Files of earlier chains, which may be deleted.
@@ -159,35 +165,19 @@ fn merge(
     };
     for part in chain {
         (loaded.lsn, loaded.epoch, loaded.segments) = (part.state.lsn, part.state.epoch, part.state.segments);
-        fold(&mut loaded.objects, part.objects);
+        loaded.objects.push(part.file);
     }
     loaded
 }
 
 struct OneCheckpoint {
     state: CheckpointState,
-    objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
+    file: VerifiedFile,
 }
 
-fn decode(name: BlobName, bytes: &[u8]) -> Result<OneCheckpoint, OpenError> {
-    let mut objects = Vec::new();
-    let state =
-        checkpoint::decode(bytes, name, |key, value| objects.push((key, value))).map_err(|error| error.named(name))?;
-    Ok(OneCheckpoint { state, objects })
-}
-
-fn fold(objects: &mut BTreeMap<ObjectKey, Vec<u8>>, changes: Vec<(ObjectKey, Option<Vec<u8>>)>) {
-    if objects.is_empty() {
-        // Sorted already, so the map is built in one pass.
-        *objects = changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-        return;
-    }
-    for (key, value) in changes {
-        match value {
-            Some(value) => objects.insert(key, value),
-            None => objects.remove(&key),
-        };
-    }
+fn decode(name: BlobName, bytes: &Bytes) -> Result<OneCheckpoint, OpenError> {
+    let (state, file) = VerifiedFile::verify(name, bytes).map_err(|error| error.named(name))?;
+    Ok(OneCheckpoint { state, file })
 }
 
 #[cfg(test)]

@@ -2,8 +2,10 @@
 //! Tests of checkpoint chains: merged, broken, corrupt and obsolete.
 
 use super::*;
+use crate::format::v1::checkpoint::{self, ObjectKey};
 use crate::segments::test_blobs::TestBlobs;
 use crate::segments::{CheckpointPlan, Work, WorkDone};
+use proptest::prelude::*;
 
 const SHARD: ShardId = ShardId(0);
 
@@ -51,7 +53,7 @@ fn three() -> TestBlobs {
 fn shown(loaded: &LoadedCheckpoints) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let objects: Vec<String> =
-        loaded.objects.iter().map(|(key, value)| format!("{}={}", text(&key.key), text(value))).collect();
+        loaded.objects.to_map().iter().map(|(key, value)| format!("{}={}", text(&key.key), text(value))).collect();
     format!("{:?} lsn {} segments {:?}: {}", loaded.number, loaded.lsn, loaded.segments, objects.join(" "))
 }
 
@@ -70,6 +72,30 @@ fn deltas_fold_into_their_base() {
     assert_eq!(loaded.base_bytes, blobs.files[&name(2)].len() as u64);
     assert_eq!(loaded.delta_bytes, (blobs.files[&name(3)].len() + blobs.files[&name(5)].len()) as u64);
     assert_eq!((loaded.epoch, &loaded.passed_over), (ShardEpoch(7), &None));
+}
+
+proptest! {
+    #[test]
+    fn a_chain_holds_what_a_map_holds_after_the_same_changes(
+        files in prop::collection::vec(prop::collection::btree_map("[a-c]{0,2}", "[0-3]?", 0..8), 1..6),
+    ) {
+        let mut blobs = TestBlobs::default();
+        let mut plain = BTreeMap::new();
+        for (number, changes) in (1..).zip(&files) {
+            let objects = Vec::from_iter(changes.iter().map(|(key, value)| format!("{key}={value}")));
+            put(&mut blobs, number, Some(number - 1).filter(|previous| *previous > 0), number, &objects.join(" "));
+            for (key, value) in changes {
+                plain.insert(ObjectKey { kind: 1, key: key.clone().into() }, value.clone().into_bytes());
+            }
+        }
+        plain.retain(|_, value| !value.is_empty());
+        let loaded = load(&mut blobs, SHARD).unwrap();
+        let mut cursor = loaded.objects.cursor();
+        for (key, value) in &plain {
+            prop_assert_eq!(cursor.next_object(), Some((key, &value[..])));
+        }
+        prop_assert_eq!(cursor.next_object(), None);
+    }
 }
 
 #[test]
@@ -180,5 +206,5 @@ fn a_checkpoint_of_many_chunks_is_read_whole() {
     let loaded = load(&mut blobs, SHARD).unwrap();
     let objects: BTreeMap<ObjectKey, Vec<u8>> =
         objects.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-    assert!(loaded.objects == objects);
+    assert!(loaded.objects.to_map() == objects);
 }

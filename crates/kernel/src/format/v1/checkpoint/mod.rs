@@ -31,6 +31,7 @@ use crate::format::v1::head::{self, CHECKPOINT_MAGIC, FileHead, HEAD_BYTES};
 use bytes::Bytes;
 use model::storage::{BlobKind, BlobName};
 use model::{Lsn, ShardEpoch, ShardId, crc, varint};
+use std::ops::Range;
 
 /// Uncompressed size of every block but the last.
 pub const BLOCK_RAW_BYTES: usize = 256 * 1024;
@@ -45,7 +46,7 @@ const KIND_BASE: u8 = 1;
 const KIND_DELTA: u8 = 2;
 
 /// Identifies an object within a shard. Sorted by kind, then by key; the shard defines the kinds.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
     pub kind: u8,
     pub key: Vec<u8>,
@@ -221,48 +222,118 @@ pub fn decode(
     name: BlobName,
     mut object: impl FnMut(ObjectKey, Option<Vec<u8>>),
 ) -> Result<CheckpointState, FormatError> {
-    let (state, mut at) = read_state(bytes, name)?;
-    let end = bytes.len().checked_sub(HEAD_BYTES).filter(|end| *end >= at);
-    let end = end.ok_or_else(|| FormatError::damaged(bytes.len() as u64, "the file is truncated"))?;
-    let trailer = Trailer::read(&bytes[end..], end as u64, name)?;
-    if trailer.blocks_at != at as u64 {
-        return Err(FormatError::damaged(end as u64, "the blocks do not begin where the trailer says"));
-    }
-    let mut raw = vec![0; BLOCK_RAW_BYTES];
-    // The start of an object that continues in a later block.
-    let mut carried: Vec<u8> = Vec::new();
-    let mut objects = Objects::default();
-    let mut block_count = 0;
-    while at < end {
-        let damaged = |why: &str| FormatError::damaged(at as u64, why);
-        let block = read_block(name, &bytes[at..end], &mut raw).map_err(damaged)?;
-        if block.index != block_count {
-            return Err(damaged("a block is out of order"));
-        }
-        let inflated = &raw[..block.raw_bytes];
-        let malformed = || damaged("an object is malformed or out of order");
-        if carried.is_empty() {
-            let left = objects.read(inflated, &mut object).ok_or_else(malformed)?;
-            carried.extend_from_slice(&inflated[inflated.len() - left..]);
-        } else {
-            carried.extend_from_slice(inflated);
-            let left = objects.read(&carried, &mut object).ok_or_else(malformed)?;
-            carried.drain(..carried.len() - left);
-        }
-        block_count += 1;
-        at += block.file_bytes;
-    }
-    if !carried.is_empty() {
-        return Err(FormatError::damaged(end as u64, "the last object is truncated"));
-    }
-    if (objects.count, block_count) != (trailer.objects, trailer.blocks) {
-        let why = format!(
-            "found {} objects in {block_count} blocks, expected {} in {}",
-            objects.count, trailer.objects, trailer.blocks
-        );
-        return Err(FormatError::damaged(end as u64, why));
+    let (state, mut cursor) = Cursor::open(bytes, name)?;
+    while cursor.advance()? {
+        object(cursor.key().clone(), cursor.value().map(<[u8]>::to_vec));
     }
     Ok(state)
+}
+
+/// Reads the objects of a checkpoint in order. It holds one decompressed block, and allocates nothing for an object.
+pub struct Cursor<'a> {
+    name: BlobName,
+    /// The file without its trailer.
+    file: &'a [u8],
+    trailer: Trailer,
+    /// The position of the latest block in the file.
+    block: Range<usize>,
+    block_count: u32,
+    /// The latest block, behind the start of an object that began in earlier blocks.
+    inflated: Vec<u8>,
+    /// The current object ends at this position of `inflated`.
+    read_bytes: usize,
+    value_bytes: Option<usize>,
+    objects: Objects,
+}
+
+impl<'a> Cursor<'a> {
+    /// Returns the metadata of the checkpoint `name`, and a cursor before its first object.
+    ///
+    /// # Errors
+    /// The head, the metadata or the trailer is damaged, or a newer version wrote the file.
+    pub fn open(bytes: &'a [u8], name: BlobName) -> Result<(CheckpointState, Cursor<'a>), FormatError> {
+        let (state, at) = read_state(bytes, name)?;
+        let end = bytes.len().checked_sub(HEAD_BYTES).filter(|end| *end >= at);
+        let end = end.ok_or_else(|| FormatError::damaged(bytes.len() as u64, "the file is truncated"))?;
+        let trailer = Trailer::read(&bytes[end..], end as u64, name)?;
+        if trailer.blocks_at != at as u64 {
+            return Err(FormatError::damaged(end as u64, "the blocks do not begin where the trailer says"));
+        }
+        let cursor = Cursor {
+            name,
+            file: &bytes[..end],
+            trailer,
+            block: at..at,
+            block_count: 0,
+            inflated: Vec::new(),
+            read_bytes: 0,
+            value_bytes: None,
+            objects: Objects::default(),
+        };
+        Ok((state, cursor))
+    }
+
+    /// Moves to the next object. Returns false behind the last one, once the trailer has confirmed the counts.
+    ///
+    /// # Errors
+    /// `Damaged`, with the position of the block. The earlier objects are valid.
+    pub fn advance(&mut self) -> Result<bool, FormatError> {
+        loop {
+            match self.objects.read_next(&self.inflated[self.read_bytes..]) {
+                Ok(Some((_, _, value, rest))) => {
+                    self.value_bytes = value.map(<[u8]>::len);
+                    self.read_bytes = self.inflated.len() - rest.len();
+                    return Ok(true);
+                }
+                Ok(None) if self.block.end < self.file.len() => self.inflate_block()?,
+                Ok(None) => return self.check_end().map(|()| false),
+                Err(Malformed) => {
+                    let why = "an object is malformed or out of order";
+                    return Err(FormatError::damaged(self.block.start as u64, why));
+                }
+            }
+        }
+    }
+
+    /// The key of the current object.
+    pub fn key(&self) -> &ObjectKey {
+        &self.objects.key
+    }
+
+    /// The value of the current object. `None` deletes the object.
+    pub fn value(&self) -> Option<&[u8]> {
+        self.value_bytes.map(|bytes| &self.inflated[self.read_bytes - bytes..self.read_bytes])
+    }
+
+    fn inflate_block(&mut self) -> Result<(), FormatError> {
+        let at = self.block.end;
+        let damaged = |why: &str| FormatError::damaged(at as u64, why);
+        self.value_bytes = None;
+        self.inflated.drain(..std::mem::take(&mut self.read_bytes));
+        let block = read_block(self.name, &self.file[at..], &mut self.inflated).map_err(damaged)?;
+        if block.index != self.block_count {
+            return Err(damaged("a block is out of order"));
+        }
+        self.block_count += 1;
+        self.block = at..at + block.file_bytes;
+        Ok(())
+    }
+
+    fn check_end(&self) -> Result<(), FormatError> {
+        let end = self.file.len() as u64;
+        if self.read_bytes < self.inflated.len() {
+            return Err(FormatError::damaged(end, "the last object is truncated"));
+        }
+        let Trailer { objects, blocks, .. } = self.trailer;
+        if (self.objects.count, self.block_count) != (objects, blocks) {
+            let why = format!(
+                "found {} objects in {} blocks, expected {objects} in {blocks}",
+                self.objects.count, self.block_count
+            );
+            return Err(FormatError::damaged(end, why));
+        }
+        Ok(())
+    }
 }
 
 /// Decodes only the header and metadata, from the first bytes of the file.
@@ -299,15 +370,16 @@ pub fn salvage(bytes: &[u8], name: BlobName) -> SalvagedCheckpoint {
         Ok((state, blocks_at)) => (remains.state, at) = (Some(state), blocks_at),
         Err(error) => remains.damage.push(error),
     }
-    let mut raw = vec![0; BLOCK_RAW_BYTES];
+    let mut raw = Vec::new();
     let mut carried: Vec<u8> = Vec::new();
     let mut objects = Objects::default();
     let mut index = 0;
     let mut in_damage = false;
     while at < bytes.len() {
+        raw.clear();
         match read_block(name, bytes.get(at..).unwrap_or_default(), &mut raw) {
             Ok(block) if block.index >= index => {
-                let mut inflated = &raw[..block.raw_bytes];
+                let mut inflated = &raw[..];
                 if block.index != index || in_damage {
                     carried.clear();
                     inflated = &inflated[block.first_object_at..];
@@ -375,14 +447,13 @@ impl Trailer {
 
 struct BlockRead {
     index: u32,
-    raw_bytes: usize,
     first_object_at: usize,
     /// Size of the block header plus the compressed bytes.
     file_bytes: usize,
 }
 
-/// Decompresses the block at the start of `bytes` into `raw`, which is [`BLOCK_RAW_BYTES`] long.
-fn read_block(name: BlobName, bytes: &[u8], raw: &mut [u8]) -> Result<BlockRead, &'static str> {
+/// Decompresses the block at the start of `bytes`, and appends it to `raw`.
+fn read_block(name: BlobName, bytes: &[u8], raw: &mut Vec<u8>) -> Result<BlockRead, &'static str> {
     let (block_head, after) = bytes.split_first_chunk::<BLOCK_HEAD_BYTES>().ok_or("a block header is truncated")?;
     let word = |from: usize| {
         u32::from_le_bytes([block_head[from], block_head[from + 1], block_head[from + 2], block_head[from + 3]])
@@ -398,11 +469,12 @@ fn read_block(name: BlobName, bytes: &[u8], raw: &mut [u8]) -> Result<BlockRead,
     if block_crc(name, block_head, stored) != word(16) {
         return Err("block checksum mismatch");
     }
-    let inflated = raw.get_mut(..raw_bytes).and_then(|raw| lz4_flex::block::decompress_into(stored, raw).ok());
-    if inflated != Some(raw_bytes) {
+    let start = raw.len();
+    raw.resize(start + raw_bytes, 0);
+    if lz4_flex::block::decompress_into(stored, &mut raw[start..]).ok() != Some(raw_bytes) {
         return Err("a block does not decompress");
     }
-    Ok(BlockRead { index, raw_bytes, first_object_at, file_bytes: BLOCK_HEAD_BYTES + stored_bytes })
+    Ok(BlockRead { index, first_object_at, file_bytes: BLOCK_HEAD_BYTES + stored_bytes })
 }
 
 fn read_state(bytes: &[u8], name: BlobName) -> Result<(CheckpointState, usize), FormatError> {
@@ -455,37 +527,37 @@ fn read_state(bytes: &[u8], name: BlobName) -> Result<(CheckpointState, usize), 
 #[derive(Default)]
 struct Objects {
     count: u64,
-    before: Option<ObjectKey>,
+    /// The key of the latest object.
+    key: ObjectKey,
 }
 
 impl Objects {
+    /// Like [`read_object`], but an object that is out of order is malformed too.
+    fn read_next<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<ObjectRead<'a>>, Malformed> {
+        let Some(object @ (kind, key, ..)) = read_object(bytes)? else { return Ok(None) };
+        if self.count > 0 && (self.key.kind, self.key.key.as_slice()) >= (kind, key) {
+            return Err(Malformed);
+        }
+        self.key.kind = kind;
+        key.clone_into(&mut self.key.key);
+        self.count += 1;
+        Ok(Some(object))
+    }
+
     /// Reads all complete objects and returns the number of leftover bytes. `None` if an object is malformed or out of
     /// order.
     fn read(&mut self, mut bytes: &[u8], object: &mut impl FnMut(ObjectKey, Option<Vec<u8>>)) -> Option<usize> {
-        loop {
-            match read_object(bytes) {
-                Ok(None) => return Some(bytes.len()),
-                Ok(Some((kind, key, value, rest))) => {
-                    let in_order = |before: &ObjectKey| (before.kind, before.key.as_slice()) < (kind, key);
-                    if !self.before.as_ref().is_none_or(in_order) {
-                        return None;
-                    }
-                    let before = self.before.get_or_insert_with(|| ObjectKey { kind, key: Vec::new() });
-                    before.kind = kind;
-                    before.key.clear();
-                    before.key.extend_from_slice(key);
-                    self.count += 1;
-                    object(ObjectKey { kind, key: key.to_vec() }, value.map(<[u8]>::to_vec));
-                    bytes = rest;
-                }
-                Err(Malformed) => return None,
-            }
+        while let Some((_, _, value, rest)) = self.read_next(bytes).ok()? {
+            object(self.key.clone(), value.map(<[u8]>::to_vec));
+            bytes = rest;
         }
+        Some(bytes.len())
     }
 }
 
 struct Malformed;
 
+/// An object's kind, key and value, and the bytes behind the object.
 type ObjectRead<'a> = (u8, &'a [u8], Option<&'a [u8]>, &'a [u8]);
 
 /// Returns `None` if the object is incomplete.
