@@ -2,5 +2,6 @@
 //! General data structures that know nothing about messages.
 
 pub(crate) mod small_map;
+pub(crate) mod sorted_list;
 pub mod timer;
 pub(crate) mod trail;

@@ -6,6 +6,7 @@
 //!
 //! Invariant: the index is a function of the bindings.
 
+use crate::collections::sorted_list::{Position, SortedList};
 use crate::routing::hash::HashTable;
 use crate::routing::headers::HeaderTable;
 use crate::routing::members::{ByKey, Members};
@@ -13,12 +14,7 @@ use crate::routing::shapes::Shapes;
 use crate::routing::trie::Trie;
 use crate::routing::{Arguments, Binding, BindingPosition, Destination, HashOf, Kind, Message};
 use model::{NamespaceId, PartitionId};
-use rpds::RedBlackTreeMapSync;
-use std::ops::Bound;
 use std::sync::Arc;
-
-/// Bindings that differ only in their arguments.
-type Row = Arc<[Arc<Binding>]>;
 
 #[derive(Clone, Debug)]
 enum Table {
@@ -38,8 +34,8 @@ pub(super) struct BindingTable {
     pub(super) alternate: Option<(NamespaceId, Arc<str>)>,
     /// The log that also receives every message, regardless of bindings.
     pub(super) log: Option<PartitionId>,
-    /// By destination and key.
-    bindings: RedBlackTreeMapSync<BindingPosition, Row>,
+    /// By destination, key and number.
+    bindings: SortedList<Arc<Binding>>,
     count: usize,
     table: Table,
     pub(super) shapes: Shapes,
@@ -63,7 +59,7 @@ impl BindingTable {
             kind,
             alternate,
             log: None,
-            bindings: RedBlackTreeMapSync::default(),
+            bindings: SortedList::default(),
             count: 0,
             table,
             shapes: Shapes::default(),
@@ -74,9 +70,16 @@ impl BindingTable {
         self.count
     }
 
+    /// The position of a binding with these fields, whether or not it exists.
+    fn position(&self, destination: Destination, key: &[u8], number: u64) -> Position {
+        let wanted = (destination, key, number);
+        self.bindings.partition_point(|known| (known.destination, &*known.key, known.number) < wanted)
+    }
+
     /// All bindings with this destination and key.
-    pub(super) fn alike(&self, destination: Destination, key: &Arc<[u8]>) -> &[Arc<Binding>] {
-        self.bindings.get(&(destination, key.clone())).map_or(&[], |row| row)
+    pub(super) fn alike<'a>(&'a self, destination: Destination, key: &[u8]) -> impl Iterator<Item = &'a Arc<Binding>> {
+        let from = self.bindings.iter_from(self.position(destination, key, 0));
+        from.take_while(move |known| (known.destination, &*known.key) == (destination, key))
     }
 
     pub(super) fn find(
@@ -86,17 +89,19 @@ impl BindingTable {
         arguments: &Arguments,
     ) -> Option<&Arc<Binding>> {
         let is_same = |known: &Arguments| (&known.stored, known.converter) == (&arguments.stored, arguments.converter);
-        self.alike(destination, key).iter().find(|binding| is_same(&binding.arguments))
+        self.alike(destination, key).find(|binding| is_same(&binding.arguments))
     }
 
     /// All bindings, sorted by destination and key.
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Binding>> {
-        self.bindings.values().flat_map(|row| row.iter())
+        self.bindings.iter()
     }
 
-    /// The bindings from this position on.
-    pub(super) fn range(&self, places: Bound<BindingPosition>) -> impl Iterator<Item = &Arc<Binding>> {
-        self.bindings.range((places, Bound::Unbounded)).flat_map(|(_, row)| row.iter())
+    /// The bindings after this destination and key, or all bindings.
+    pub(super) fn behind(&self, place: Option<&BindingPosition>) -> impl Iterator<Item = &Arc<Binding>> {
+        let is_passed =
+            |known: &Arc<Binding>| place.is_some_and(|(to, key)| (known.destination, &known.key) <= (*to, key));
+        self.bindings.iter_from(self.bindings.partition_point(is_passed))
     }
 
     /// The bindings that lead to `destination`.
@@ -105,16 +110,13 @@ impl BindingTable {
     }
 
     pub(super) fn bindings_to(&self, destination: Destination) -> impl Iterator<Item = &Arc<Binding>> {
-        let from = (destination, Arc::<[u8]>::default());
-        let rows = self.bindings.range(from..).take_while(move |((to, _), _)| *to == destination);
-        rows.flat_map(|(_, row)| row.iter())
+        let from = self.bindings.iter_from(self.position(destination, &[], 0));
+        from.take_while(move |known| known.destination == destination)
     }
 
     /// Adds a binding, which must not exist yet.
     pub(super) fn add(&mut self, binding: &Arc<Binding>) {
-        let place = (binding.destination, binding.key.clone());
-        let row = [self.alike(binding.destination, &binding.key), std::slice::from_ref(binding)].concat();
-        self.bindings.insert_mut(place, row.into());
+        self.bindings.insert(self.position(binding.destination, &binding.key, binding.number), binding.clone());
         self.count += 1;
         let destination = binding.target();
         match &mut self.table {
@@ -131,14 +133,7 @@ impl BindingTable {
 
     /// Removes a binding, which must exist.
     pub(super) fn remove(&mut self, binding: &Arc<Binding>) {
-        let place = (binding.destination, binding.key.clone());
-        let row = self.alike(binding.destination, &binding.key);
-        let left: Vec<_> = row.iter().filter(|known| known.number != binding.number).cloned().collect();
-        if left.is_empty() {
-            self.bindings.remove_mut(&place);
-        } else {
-            self.bindings.insert_mut(place, left.into());
-        }
+        self.bindings.remove(self.position(binding.destination, &binding.key, binding.number));
         self.count -= 1;
         let destination = binding.target();
         match &mut self.table {

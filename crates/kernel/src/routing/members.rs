@@ -4,96 +4,50 @@
 //! Owns: the container, and a table of such containers by key.
 //! Must not know: how a message was matched.
 //!
-//! A set usually has one member, but a fanout may have a hundred thousand. A single queue needs no allocation, and a
-//! small set is one copy-on-write row. A large set is a persistent tree of rows, so iteration stays sequential.
+//! A set usually has one member, but a fanout may have a hundred thousand. A single queue needs no allocation.
 //! Cloning is O(1) in all forms.
-//!
-//! Invariant: rows in the tree are non-empty and at most `ROW_MAX` long, and the concatenated rows are sorted.
 
+use crate::collections::sorted_list::Multiset;
 use crate::routing::Destination;
 use foldhash::fast::FixedState;
 use model::PartitionId;
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use rpds::HashTrieMapSync;
 use std::sync::Arc;
 
-/// A longer row is split, because each change copies the whole row (4 KiB).
-const ROW_MAX: usize = 128;
-
-/// Sorted destinations with their binding counts.
-type Row = Arc<[(Destination, u32)]>;
-
 /// The destinations of one key or pattern.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) enum Members {
+    #[default]
+    None,
     /// One binding to this queue.
     One(PartitionId),
-    Few(Row),
-    /// Rows keyed by their first destination.
-    Many(RedBlackTreeMapSync<Destination, Row>),
-}
-
-impl Default for Members {
-    fn default() -> Members {
-        Members::Few(Arc::default())
-    }
-}
-
-fn with(row: &[(Destination, u32)], destination: Destination) -> Vec<(Destination, u32)> {
-    match row.binary_search_by_key(&destination, |(known, _)| *known) {
-        Ok(at) => {
-            let mut row = row.to_vec();
-            row[at].1 += 1;
-            row
-        }
-        Err(at) => [&row[..at], &[(destination, 1)], &row[at..]].concat(),
-    }
-}
-
-fn without(row: &[(Destination, u32)], destination: Destination) -> Vec<(Destination, u32)> {
-    let mut row = row.to_vec();
-    if let Ok(at) = row.binary_search_by_key(&destination, |(known, _)| *known) {
-        match row[at].1 {
-            1 => drop(row.remove(at)),
-            _ => row[at].1 -= 1,
-        }
-    }
-    row
+    /// Never empty.
+    Many(Multiset<Destination>),
 }
 
 impl Members {
     pub(super) fn is_empty(&self) -> bool {
-        matches!(self, Members::Few(few) if few.is_empty())
+        matches!(self, Members::None)
     }
 
     pub(super) fn each(&self, take: &mut impl FnMut(Destination)) {
         match self {
+            Members::None => {}
             Members::One(queue) => take(Destination::Queue(*queue)),
-            Members::Few(row) => row.iter().for_each(|(destination, _)| take(*destination)),
-            Members::Many(rows) => {
-                rows.values().for_each(|row| row.iter().for_each(|(destination, _)| take(*destination)));
-            }
+            Members::Many(many) => many.iter().for_each(|(destination, _)| take(destination)),
         }
     }
 
     /// Counts one more binding to `destination`.
     pub(super) fn add(&mut self, destination: Destination) {
-        match self {
-            Members::One(queue) => *self = Members::Few(with(&[(Destination::Queue(*queue), 1)], destination).into()),
-            Members::Few(row) => {
-                let row = with(row, destination);
-                if let [(Destination::Queue(queue), 1)] = row[..] {
-                    return *self = Members::One(queue);
-                }
-                if row.len() <= ROW_MAX {
-                    return *self = Members::Few(row.into());
-                }
-                let mut rows = RedBlackTreeMapSync::default();
-                put(&mut rows, &row);
-                *self = Members::Many(rows);
-            }
-            Members::Many(rows) => {
-                let row = take_row(rows, destination);
-                put(rows, &with(&row, destination));
+        match (&mut *self, destination) {
+            (Members::Many(many), _) => many.add(destination),
+            (Members::None, Destination::Queue(queue)) => *self = Members::One(queue),
+            (Members::None | Members::One(_), _) => {
+                let mut many = Multiset::default();
+                self.each(&mut |known| many.add(known));
+                many.add(destination);
+                *self = Members::Many(many);
             }
         }
     }
@@ -101,33 +55,14 @@ impl Members {
     /// Counts one fewer binding to `destination`.
     pub(super) fn remove(&mut self, destination: Destination) {
         match self {
-            Members::One(queue) if destination == Destination::Queue(*queue) => *self = Members::default(),
-            Members::One(_) => {}
-            Members::Few(row) => *row = without(row, destination).into(),
-            Members::Many(rows) => {
-                let row = take_row(rows, destination);
-                put(rows, &without(&row, destination));
-                if rows.size() <= 1 {
-                    *self = Members::Few(rows.values().next().cloned().unwrap_or_default());
+            Members::One(queue) if destination == Destination::Queue(*queue) => *self = Members::None,
+            Members::None | Members::One(_) => {}
+            Members::Many(many) => {
+                many.remove(destination);
+                if many.is_empty() {
+                    *self = Members::None;
                 }
             }
-        }
-    }
-}
-
-/// Removes and returns the row where `destination` belongs.
-fn take_row(rows: &mut RedBlackTreeMapSync<Destination, Row>, destination: Destination) -> Row {
-    let found = rows.range(..=destination).next_back().or_else(|| rows.first());
-    let Some((first, row)) = found.map(|(first, row)| (*first, row.clone())) else { return Row::default() };
-    rows.remove_mut(&first);
-    row
-}
-
-fn put(rows: &mut RedBlackTreeMapSync<Destination, Row>, row: &[(Destination, u32)]) {
-    let at = if row.len() > ROW_MAX { row.len() / 2 } else { row.len() };
-    for part in [&row[..at], &row[at..]] {
-        if let Some((first, _)) = part.first() {
-            rows.insert_mut(*first, part.into());
         }
     }
 }
@@ -154,11 +89,17 @@ impl ByKey {
     }
 
     pub(super) fn change(&mut self, key: &Arc<[u8]>, change: impl FnOnce(&mut Members)) {
-        let mut members = self.0.get(key).cloned().unwrap_or_default();
+        // Change the members in place, because a clone would share their chunks, and the change would copy those.
+        if let Some(members) = self.0.get_mut(key) {
+            change(members);
+            if members.is_empty() {
+                self.0.remove_mut(key);
+            }
+            return;
+        }
+        let mut members = Members::None;
         change(&mut members);
-        if members.is_empty() {
-            self.0.remove_mut(key);
-        } else {
+        if !members.is_empty() {
             self.0.insert_mut(key.clone(), members);
         }
     }

@@ -19,7 +19,7 @@
 //!
 //! A *converting* binding yields its own id in place of its destination (`conversions.rs`).
 //!
-//! All tables are persistent maps, so a clone is an O(1) snapshot. The WAL stores routing results, so replay never
+//! All tables are persistent, so a clone is an O(1) snapshot. The WAL stores routing results, so replay never
 //! routes. Changes cannot fail: a binding from an unknown topic is ignored.
 //!
 //! Invariants:
@@ -44,6 +44,7 @@ pub use destinations::{Destinations, Set};
 pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
 use crate::api::origin::Origin;
+use crate::collections::sorted_list::Multiset;
 use binding_table::BindingTable;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -54,7 +55,6 @@ use readers::Readers;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum length of a binding key. A message's key may be longer; each of its words costs steps.
@@ -63,7 +63,7 @@ pub const KEY_BYTES_MAX: usize = 65_535;
 pub const KEY_WORDS_MAX: usize = 256;
 /// Maximum bindings in one `Router`, at about 500 bytes each. Further bindings are rejected.
 pub const BINDINGS_MAX: usize = 4_000_000;
-/// Maximum bindings that differ only in their arguments, because they share one row. Further bindings are rejected.
+/// Maximum bindings that differ only in their arguments, because a lookup scans them. Further bindings are rejected.
 pub const ALIKE_MAX: usize = 10_000;
 
 /// A message with at most this many words in its keys always routes, so no user's bindings can block the message.
@@ -218,7 +218,7 @@ pub struct Router {
     topics: HashTrieMapSync<TopicId, Arc<BindingTable>, FixedState>,
     by_name: HashTrieMapSync<(NamespaceId, Arc<str>), TopicId, FixedState>,
     /// Reverse index: the number of bindings per destination and source.
-    into: RedBlackTreeMapSync<(Destination, TopicId), usize>,
+    into: Multiset<(Destination, TopicId)>,
     readers: Readers,
     /// The converting bindings, by [`Binding::conversion_id`].
     conversions: RedBlackTreeMapSync<PartitionId, Arc<Binding>>,
@@ -235,7 +235,7 @@ impl Default for Router {
         Router {
             topics: HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0)),
             by_name: HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0)),
-            into: RedBlackTreeMapSync::default(),
+            into: Multiset::default(),
             readers: Readers::default(),
             conversions: RedBlackTreeMapSync::default(),
             bindings: 0,
@@ -280,7 +280,7 @@ impl Router {
 
     /// True if a binding leads straight from the topic to the queue.
     pub fn has_binding(&self, topic: TopicId, queue: PartitionId) -> bool {
-        self.into.contains_key(&(Destination::Queue(queue), topic))
+        self.into.contains((Destination::Queue(queue), topic))
     }
 
     /// The bindings from a topic, sorted by destination and key.
@@ -290,18 +290,13 @@ impl Router {
 
     /// Like `from`, but starts after this destination and key.
     pub fn from_behind(&self, topic: TopicId, place: Option<&BindingPosition>) -> impl Iterator<Item = &Arc<Binding>> {
-        let behind = place.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.topics.get(&topic).into_iter().flat_map(move |binding_table| binding_table.range(behind.clone()))
+        self.topics.get(&topic).into_iter().flat_map(move |binding_table| binding_table.behind(place))
     }
 
-    /// The topics that have a binding to `destination`.
-    pub fn sources(&self, destination: Destination) -> Vec<TopicId> {
-        self.source_ids(destination).copied().collect()
-    }
-
-    fn source_ids(&self, destination: Destination) -> impl Iterator<Item = &TopicId> {
-        let from = (destination, TopicId([0; 16]));
-        self.into.range(from..).take_while(move |((to, _), _)| *to == destination).map(|((_, source), _)| source)
+    /// The topics that have bindings to `destination`, each with the number of those bindings.
+    pub fn sources(&self, destination: Destination) -> impl Iterator<Item = (TopicId, usize)> {
+        let from = self.into.iter_from((destination, TopicId([0; 16])));
+        from.take_while(move |((to, _), _)| *to == destination).map(|((_, source), count)| (source, count as usize))
     }
 
     /// The bindings that lead to a destination, by source, then key.
@@ -311,8 +306,8 @@ impl Router {
 
     /// Like [`Router::leading_to`], for a caller that may stop early.
     pub(crate) fn bindings_to(&self, destination: Destination) -> impl Iterator<Item = &Arc<Binding>> {
-        self.source_ids(destination)
-            .filter_map(|source| self.topics.get(source))
+        self.sources(destination)
+            .filter_map(|(source, _)| self.topics.get(&source))
             .flat_map(move |binding_table| binding_table.bindings_to(destination))
     }
 
@@ -371,17 +366,10 @@ impl Router {
 
     /// Removes and returns all bindings to a queue or topic.
     pub fn remove_destination(&mut self, destination: Destination) -> Vec<Arc<Binding>> {
-        let mut gone = Vec::new();
-        for source in self.sources(destination) {
+        let gone = self.leading_to(destination);
+        for of_source in gone.chunk_by(|one, other| one.source == other.source) {
             self.binding_changed(destination);
-            let Some(mut binding_table) = self.take(source) else { continue };
-            let inner = Arc::make_mut(&mut binding_table);
-            for binding in inner.leading_to(destination) {
-                inner.remove(&binding);
-                self.forget(&binding);
-                gone.push(binding);
-            }
-            self.topics.insert_mut(source, binding_table);
+            of_source.iter().for_each(|binding| self.remove(binding));
         }
         gone
     }
@@ -399,24 +387,24 @@ impl Router {
         self.rebound_version = self.version;
     }
 
-    /// Removes a binding table for editing, so that it is copied only if a snapshot shares it.
-    fn take(&mut self, topic: TopicId) -> Option<Arc<BindingTable>> {
-        let binding_table = self.topics.get(&topic)?.clone();
-        self.topics.remove_mut(&topic);
-        Some(binding_table)
+    /// Copies the binding table only if a snapshot shares it.
+    fn table_mut(&mut self, topic: TopicId) -> Option<&mut BindingTable> {
+        self.topics.get_mut(&topic).map(Arc::make_mut)
+    }
+
+    /// Removes a binding, which must exist.
+    fn remove(&mut self, binding: &Arc<Binding>) {
+        if let Some(binding_table) = self.table_mut(binding.source) {
+            binding_table.remove(binding);
+            self.forget(binding);
+        }
     }
 
     fn forget(&mut self, binding: &Binding) {
         self.bindings -= 1;
         self.readers.count(binding, -1);
         self.forget_conversion(binding);
-        let place = (binding.destination, binding.source);
-        match self.into.get(&place).copied() {
-            Some(count) if count > 1 => self.into.insert_mut(place, count - 1),
-            _ => {
-                self.into.remove_mut(&place);
-            }
-        }
+        self.into.remove((binding.destination, binding.source));
     }
 
     /// Validates a new binding and returns true if it already exists. The caller checks that a destination queue
@@ -452,7 +440,7 @@ impl Router {
         if binding_table.find(destination, key, arguments).is_some() {
             return Ok(true);
         }
-        let alike = binding_table.alike(destination, key).len();
+        let alike = binding_table.alike(destination, key).count();
         for (count, max) in
             [(self.bindings, BINDINGS_MAX), (alike, ALIKE_MAX), (binding_table.hash_len(), hash::BINDINGS_MAX)]
         {
@@ -471,7 +459,7 @@ impl Router {
         }
         let Some(binding_table) = self.topics.get(&binding.source) else { return Ok(()) };
         let alike = binding_table.alike(binding.destination, &binding.key);
-        binding.check_share(SharedLimit::new(ALIKE_MAX as u64), alike.iter())?;
+        binding.check_share(SharedLimit::new(ALIKE_MAX as u64), alike)?;
         if matches!(binding_table.kind, Kind::Hash(_)) {
             binding.check_share(SharedLimit::new(hash::BINDINGS_MAX as u64), binding_table.all())?;
         }
@@ -489,23 +477,17 @@ impl Router {
     /// Adds a binding. Returns true if it is new.
     pub fn bind(&mut self, binding: Arc<Binding>) -> bool {
         let Binding { source, destination, key, arguments, number, .. } = &*binding;
-        if self
-            .topics
-            .get(source)
-            .is_none_or(|binding_table| binding_table.find(*destination, key, arguments).is_some())
-        {
+        if self.find(*source, *destination, key, arguments).is_some() {
             return false;
         }
-        let Some(mut binding_table) = self.take(*source) else { return false };
+        let Some(binding_table) = self.table_mut(*source) else { return false };
+        binding_table.add(&binding);
         self.binding_changed(*destination);
         self.number_next = self.number_next.max(*number);
-        Arc::make_mut(&mut binding_table).add(&binding);
-        self.topics.insert_mut(*source, binding_table);
         self.bindings += 1;
         self.readers.count(&binding, 1);
         self.add_conversion(&binding);
-        let count = self.into.get(&(*destination, *source)).copied().unwrap_or(0);
-        self.into.insert_mut((*destination, *source), count + 1);
+        self.into.add((*destination, *source));
         true
     }
 
@@ -529,11 +511,8 @@ impl Router {
         arguments: &Arguments,
     ) -> bool {
         let Some(binding) = self.find(source, destination, key, arguments).cloned() else { return false };
-        let Some(mut binding_table) = self.take(source) else { return false };
         self.binding_changed(destination);
-        Arc::make_mut(&mut binding_table).remove(&binding);
-        self.topics.insert_mut(source, binding_table);
-        self.forget(&binding);
+        self.remove(&binding);
         true
     }
 
@@ -549,7 +528,7 @@ impl Router {
         let mut first = Some(self.topics.get(&topic).ok_or(RouteError::NotFound)?);
         let mut at = 0;
         while let Some(binding_table) = first.take().or_else(|| self.topics.get(seen.get(at)?)) {
-            let is_bound = |log: &PartitionId| self.into.contains_key(&(Destination::Queue(*log), seen[at]));
+            let is_bound = |log: &PartitionId| self.into.contains((Destination::Queue(*log), seen[at]));
             queues.extend(binding_table.log.filter(|log| !is_bound(log)));
             at += 1;
             routed.by_key_alone &= binding_table.by_key_alone();

@@ -46,6 +46,8 @@ impl Shapes {
 
 /// Returns `None` below two wildcards, because a key of n words meets only 2n shapes of that kind.
 fn shape(binding: &Binding) -> Option<UserShape> {
+    // Most keys have no wildcard, and need not be split into words.
+    binding.key.iter().find(|byte| matches!(byte, b'*' | b'#'))?;
     let wildcard = |word: &&[u8]| if let [sign @ (b'*' | b'#')] = word { *sign } else { b'_' };
     let shape: Vec<u8> = ordered(&binding.key).iter().map(wildcard).collect();
     let [stars, hashes] = [b'*', b'#'].map(|wanted| shape.iter().filter(|sign| **sign == wanted).count());

@@ -210,24 +210,17 @@ impl Routes {
     pub fn cascading_deletes(&self, gone: Destination) -> Vec<TopicId> {
         let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|exchange| exchange.settings.auto_delete);
         let mut along: Vec<TopicId> = Vec::new();
-        // A scratch copy for simulating the cascade, made only when needed.
-        let mut after: Option<Router> = None;
+        let mut lost_counts: BTreeMap<TopicId, usize> = BTreeMap::new();
         let mut next = Some(gone);
         let mut at = 0;
         while let Some(destination) = next {
-            let sources = after.as_ref().unwrap_or(&self.router).sources(destination).into_iter();
-            let sources: Vec<TopicId> = sources.filter(goes_with_last).collect();
-            if !sources.is_empty() || after.is_some() {
-                let router = after.get_or_insert_with(|| self.router.clone());
-                match destination {
-                    Destination::Queue(_) => drop(router.remove_destination(destination)),
-                    Destination::Topic(topic) => drop(router.remove_topic(topic)),
+            for (source, count) in self.router.sources(destination).filter(|(source, _)| goes_with_last(source)) {
+                // Each destination is visited once, so a source reaches the number of its bindings at most once.
+                let lost_count = lost_counts.entry(source).or_default();
+                *lost_count += count;
+                if *lost_count == self.router.bindings_from(source) && gone != Destination::Topic(source) {
+                    along.push(source);
                 }
-                let has_none = |source: &TopicId| router.bindings_from(*source) == 0;
-                let is_new = |source: &TopicId| gone != Destination::Topic(*source) && !along.contains(source);
-                let new: Vec<TopicId> =
-                    sources.into_iter().filter(|source| has_none(source) && is_new(source)).collect();
-                along.extend(new);
             }
             next = along.get(at).map(|topic| Destination::Topic(*topic));
             at += 1;
