@@ -12,7 +12,7 @@
 
 use crate::api::coordinator::{KvPair, StateStore};
 use crate::catalog::Topic;
-use crate::format::v1::checkpoint::ObjectKey;
+use crate::format::v1::checkpoint::{ObjectBuffer, ObjectKey};
 use crate::format::v1::object;
 use crate::log::hosted::Hosted;
 use crate::log::partition::Partition;
@@ -24,9 +24,6 @@ use model::planted::{Bug, planted};
 use model::{Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
-
-/// An object's new value. `None` deletes the object.
-pub type Captured = (ObjectKey, Option<Vec<u8>>);
 
 /// The objects changed since the last cut, and the running capture.
 #[derive(Debug, Default)]
@@ -54,7 +51,7 @@ struct Capture {
     routes: Option<RoutesWalk>,
     /// A delta's added and removed bindings.
     bindings: btree_map::IntoIter<u64, Option<Arc<Binding>>>,
-    out: Vec<Captured>,
+    out: ObjectBuffer,
 }
 
 /// Encodes an exchange or a binding.
@@ -74,10 +71,10 @@ impl Capture {
 
     fn write(&mut self, partition: &mut Partition) {
         let with_producers = !planted(Bug::DedupeWindowLost);
-        self.out.push((object::key_partition(partition.id), Some(object::encode_partition(partition, with_producers))));
+        self.out.push(&object::key_partition(partition.id), Some(&object::encode_partition(partition, with_producers)));
         let uncaptured = partition.transactions.as_mut().and_then(|transactions| transactions.uncaptured_from.take());
         if let Some(from) = if self.is_base { Some(Offset(0)) } else { uncaptured } {
-            self.out.extend(object::aborted_pages(partition, from).map(|(key, page)| (key, Some(page))));
+            object::aborted_pages(partition, from).for_each(|(key, page)| self.out.push(&key, Some(&page)));
         }
     }
 }
@@ -161,48 +158,46 @@ impl State {
             hosted: Vec::new(),
             routes: is_base.then(|| RoutesWalk::of(&self.routes)),
             bindings: if is_base { Default::default() } else { routes.bindings.into_iter() },
-            out: vec![(
-                object::key_meta(),
-                Some(object::encode_meta(self.partition_next, self.producer_next, self.queue_ms)),
-            )],
+            out: ObjectBuffer::default(),
         };
+        let meta = object::encode_meta(self.partition_next, self.producer_next, self.queue_ms);
+        capture.out.push(&object::key_meta(), Some(&meta));
         if is_base {
             capture.topics = self.topics.all().cloned().collect();
             capture.hosted = self.hosted.values().map(|topic| topic.hosted.clone()).collect();
             for (which, hosted) in &self.stores {
                 hosted.store().snapshot(&mut |pair| {
-                    let value = pair.value.map(|value| value.to_vec());
-                    capture.out.push((object::key_pair(*which, &pair.key), value));
+                    capture.out.push(&object::key_pair(*which, &pair.key), pair.value.as_deref())
                 });
             }
         } else {
             for id in topics {
                 match self.topics.get(id) {
                     Some(topic) => capture.topics.push(topic.clone()),
-                    None => capture.out.push((object::key_topic(id), None)),
+                    None => capture.out.push(&object::key_topic(id), None),
                 }
             }
             for id in hosted {
                 match self.hosted.get(&id) {
                     Some(topic) => capture.hosted.push(topic.hosted.clone()),
-                    None => capture.out.push((object::key_hosted(id), None)),
+                    None => capture.out.push(&object::key_hosted(id), None),
                 }
             }
             for id in routes.exchanges {
                 let written = self.routes.survivor(id).map(|survivor| written_route(&survivor).1);
-                capture.out.push((object::key_exchange(id), written));
+                capture.out.push(&object::key_exchange(id), written.as_deref());
             }
-            capture.out.extend(gone.into_iter().map(|id| (object::key_partition(id), None)));
+            gone.into_iter().for_each(|id| capture.out.push(&object::key_partition(id), None));
             for (which, key) in pairs {
-                let value = self.store(which).and_then(|store| store.get(&key)).map(|value| value.to_vec());
-                capture.out.push((object::key_pair(which, &key), value));
+                let value = self.store(which).and_then(|store| store.get(&key));
+                capture.out.push(&object::key_pair(which, &key), value.as_deref());
             }
         }
         self.changes.capture = Some(capture);
     }
 
     /// Encodes up to `objects_max` more objects. Returns the capture once it is complete.
-    pub(crate) fn continue_capture(&mut self, objects_max: usize) -> Option<Vec<Captured>> {
+    pub(crate) fn continue_capture(&mut self, objects_max: usize) -> Option<ObjectBuffer> {
         let generation = self.changes.generation;
         let capture = self.changes.capture.as_mut()?;
         let mut left = objects_max;
@@ -210,13 +205,13 @@ impl State {
             && let Some(topic) = capture.topics.pop()
         {
             left -= 1;
-            capture.out.push((object::key_topic(topic.id), Some(object::encode_topic(&topic))));
+            capture.out.push(&object::key_topic(topic.id), Some(&object::encode_topic(&topic)));
         }
         while left > 0
             && let Some(hosted) = capture.hosted.pop()
         {
             left -= 1;
-            capture.out.push((object::key_hosted(hosted.topic), Some(object::encode_hosted(&hosted))));
+            capture.out.push(&object::key_hosted(hosted.topic), Some(&object::encode_hosted(&hosted)));
         }
         while left > 0
             && let Some((number, binding)) = capture.bindings.next()
@@ -224,7 +219,7 @@ impl State {
             left -= 1;
             let binding = binding.filter(|_| !planted(Bug::BindingsLeftOutOfCheckpoint));
             let written = binding.map(|binding| object::encode_binding(&binding));
-            capture.out.push((object::key_binding(number), written));
+            capture.out.push(&object::key_binding(number), written.as_deref());
         }
         if left > 0
             && let Some(walk) = &mut capture.routes
@@ -235,7 +230,7 @@ impl State {
                     return;
                 }
                 let (key, value) = written_route(&survivor);
-                out.push((key, Some(value)));
+                out.push(&key, Some(&value));
             });
             if count < left {
                 capture.routes = None;

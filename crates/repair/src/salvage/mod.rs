@@ -47,7 +47,7 @@ use kernel::auth::registry::{ACCESS, Registry};
 use kernel::catalog::meta::count_of;
 use kernel::catalog::{Placement, Topic};
 use kernel::format::FormatError;
-use kernel::format::v1::checkpoint::{self, ObjectKey};
+use kernel::format::v1::checkpoint::{self, ObjectBuffer, ObjectKey};
 use kernel::format::v1::entry::{Append, Entries, Entry};
 use kernel::format::v1::object::{Compacted, Object, encode_compacted, hosted_of, key_compacted};
 use kernel::format::v1::segment::{Run, SHARED, SegmentIndex, salvage_index};
@@ -619,12 +619,13 @@ impl ShardSalvage {
 
     /// Returns the last frame of the new base checkpoint, and its bytes.
     fn encode_checkpoint(&self, number: u64, output: Output, segments: Vec<u64>) -> (Lsn, Vec<Bytes>) {
-        let mut objects: Vec<_> = self.state.objects().into_iter().map(|(key, value)| (key, Some(value))).collect();
+        let mut objects: ObjectBuffer =
+            self.state.objects().into_iter().map(|(key, value)| (key, Some(value))).collect();
         let mut lsn = Lsn(0);
         if let Output::Beside(_) = output {
             // A segment that stays may hold runs that a compaction has replaced.
             let rows = self.compacted.iter().filter(|(id, _)| self.state.partitions.get(**id).is_some());
-            objects.extend(rows.map(|(id, row)| (key_compacted(*id), Some(encode_compacted(row)))));
+            rows.for_each(|(id, row)| objects.push(&key_compacted(*id), Some(&encode_compacted(row))));
             lsn = self.log_end;
         }
         let shard = self.shard;

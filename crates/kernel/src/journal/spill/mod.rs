@@ -34,6 +34,7 @@ pub(super) mod reserve;
 mod tiering;
 
 use crate::api::effect::Effect;
+use crate::format::v1::checkpoint::ObjectBuffer;
 use crate::format::v1::entry::Entry;
 use crate::format::v1::object;
 use crate::format::v1::segment::{self, BlockLocation, Run, SHARED, SegmentIndex};
@@ -45,7 +46,6 @@ use crate::log::trim::max_timestamp_ms;
 use crate::segments::checkpoint::LoadedCheckpoints;
 use crate::segments::plan::{PartitionChunk, PlannedBatch, SegmentPlan};
 use crate::segments::work::{CheckpointPlan, Work, WorkDone};
-use crate::state::capture::Captured;
 use bytes::Bytes;
 use lending::LargeBatch;
 use merge::Merged;
@@ -116,7 +116,7 @@ struct Job {
     larges: Vec<LargeBatch>,
     /// Slots accepted for the new segment.
     taken: Vec<u32>,
-    objects: Option<Vec<Captured>>,
+    objects: Option<ObjectBuffer>,
     /// The segments live at the cut, plus the new segment.
     segments: Vec<u64>,
     index: Option<SegmentIndex>,
@@ -413,11 +413,11 @@ impl Journal {
         let Some(job) = &mut self.spill.job else { return };
         job.stage = Stage::EncodingCheckpoint;
         let mut objects = job.objects.take().unwrap_or_default();
-        objects.push((object::key_spill(), Some(object::encode_spill(self.spill.segment_next))));
+        objects.push(&object::key_spill(), Some(&object::encode_spill(self.spill.segment_next)));
         let compacted = job.merged.as_ref().and_then(|merged| merged.compacted);
         let older = self.compaction.rows().filter(|(id, _)| compacted.is_none_or(|(compacted, _)| compacted != *id));
         let rows = older.filter(|_| job.is_base).map(|(id, row)| (id, *row)).chain(compacted);
-        objects.extend(rows.map(|(id, row)| (object::key_compacted(id), Some(object::encode_compacted(&row)))));
+        rows.for_each(|(id, row)| objects.push(&object::key_compacted(id), Some(&object::encode_compacted(&row))));
         let plan = CheckpointPlan {
             shard: self.config.shard,
             number: job.checkpoint,

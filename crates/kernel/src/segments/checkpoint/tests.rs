@@ -198,7 +198,7 @@ fn a_checkpoint_of_many_chunks_is_read_whole() {
         epoch: ShardEpoch(1),
         lsn: Lsn(5),
         segments: Vec::new(),
-        objects: objects.clone(),
+        objects: objects.iter().cloned().collect(),
     };
     let WorkDone::Checkpoint { parts, .. } = Work::EncodeCheckpoint(plan).run() else { panic!("asked so") };
     assert!(parts.iter().map(bytes::Bytes::len).sum::<usize>() > 18_000_000, "the file has several pieces");

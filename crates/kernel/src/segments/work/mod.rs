@@ -5,7 +5,7 @@
 //! Owns: the plans, their results, and the output order.
 //! Must not know: when a spill is due, or whether it succeeds.
 
-use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
+use crate::format::v1::checkpoint::{self, CheckpointState, ObjectBuffer};
 use crate::format::v1::segment::{BlockLocation, SHARED, SegmentIndex, SegmentWriter};
 use crate::log::read::BlockRange;
 use crate::log::scan::{Scan, Scanned};
@@ -190,8 +190,7 @@ pub struct CheckpointPlan {
     pub lsn: Lsn,
     /// All segments that are live at `lsn`.
     pub segments: Vec<u64>,
-    /// Unique keys in any order. `None` deletes the object.
-    pub objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
+    pub objects: ObjectBuffer,
 }
 
 impl Work {
@@ -343,12 +342,7 @@ fn compact_copy(copy: CompactCopy) -> CompactCopied {
 
 fn encode_checkpoint(mut plan: CheckpointPlan) -> WorkDone {
     let name = BlobName { shard: plan.shard, kind: BlobKind::Checkpoint, number: plan.number };
-    plan.objects.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
     plan.segments.sort_unstable();
-    if plan.is_base {
-        // A base has no earlier objects to delete.
-        plan.objects.retain(|(_, value)| value.is_some());
-    }
     let state = CheckpointState {
         name,
         epoch: plan.epoch,
@@ -358,8 +352,7 @@ fn encode_checkpoint(mut plan: CheckpointPlan) -> WorkDone {
         lsn: plan.lsn,
         segments: plan.segments,
     };
-    let parts = checkpoint::encode(&state, plan.objects.iter().map(|(key, value)| (key, value.as_deref())));
-    WorkDone::Checkpoint { number: plan.number, parts }
+    WorkDone::Checkpoint { number: plan.number, parts: plan.objects.encode(&state) }
 }
 
 #[cfg(test)]

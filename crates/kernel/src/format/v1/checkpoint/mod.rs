@@ -41,6 +41,8 @@ pub const OBJECT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Worst-case lz4 output for one block: incompressible bytes plus their length prefixes.
 const STORED_BYTES_MAX: usize = BLOCK_RAW_BYTES + BLOCK_RAW_BYTES / 255 + 64;
 const BLOCK_HEAD_BYTES: usize = 20;
+/// The kind, and two lengths of up to five bytes each.
+const OBJECT_HEAD_BYTES_MAX: usize = 11;
 const STATE_FIXED_BYTES: usize = 32;
 const KIND_BASE: u8 = 1;
 const KIND_DELTA: u8 = 2;
@@ -74,17 +76,80 @@ pub fn encode<'a>(
     state: &CheckpointState,
     objects: impl Iterator<Item = (&'a ObjectKey, Option<&'a [u8]>)>,
 ) -> Vec<Bytes> {
+    encode_sorted(state, objects.map(|(key, value)| (key.kind, &key.key[..], value)))
+}
+
+fn encode_sorted<'a>(state: &CheckpointState, objects: impl Iterator<Item = ObjectFields<'a>>) -> Vec<Bytes> {
     let head = FileHead::new(state.name, state.epoch);
     let mut writer = Writer::new(state, &head);
-    let mut before: Option<&ObjectKey> = None;
+    let mut before = None;
     let mut count = 0u64;
-    for (key, value) in objects {
-        assert!(before.is_none_or(|before| before < key), "objects must be sorted and unique");
-        writer.object(key, value);
+    for object @ (kind, key, _) in objects {
+        assert!(before < Some((kind, key)), "objects must be sorted and unique");
+        writer.object(object);
         count += 1;
-        before = Some(key);
+        before = Some((kind, key));
     }
     writer.finish(&head, count)
+}
+
+/// The objects of a future checkpoint, with unique keys in any order.
+///
+/// The objects lie side by side in large buffers. Two small allocations for each of a million objects would take three
+/// times the memory, and would leave holes between the allocations of the live state.
+#[derive(Clone, Debug, Default)]
+pub struct ObjectBuffer {
+    parts: Vec<Vec<u8>>,
+    count: usize,
+}
+
+impl ObjectBuffer {
+    /// Adds an object. `None` deletes the object.
+    ///
+    /// # Panics
+    /// If the object exceeds [`OBJECT_BYTES_MAX`].
+    pub fn push(&mut self, key: &ObjectKey, value: Option<&[u8]>) {
+        let bytes = OBJECT_HEAD_BYTES_MAX + key.key.len() + value.map_or(0, <[u8]>::len);
+        match self.parts.last() {
+            // Most deltas are small, so the first part grows on demand.
+            None => self.parts.push(Vec::new()),
+            Some(part) if part.len() + bytes > PART_BYTES => self.parts.push(Vec::with_capacity(PART_BYTES.max(bytes))),
+            Some(_) => {}
+        }
+        put_object(self.parts.last_mut().expect("a part was just added"), (key.kind, &key.key, value));
+        self.count += 1;
+    }
+
+    /// Like [`encode`]. A base leaves the deletions out, because it has no earlier objects.
+    pub fn encode(&self, state: &CheckpointState) -> Vec<Bytes> {
+        let mut objects = Vec::with_capacity(self.count);
+        for mut part in self.parts.iter().map(Vec::as_slice) {
+            while let Ok(Some((object, rest))) = read_object(part) {
+                objects.push(object);
+                part = rest;
+            }
+        }
+        assert_eq!(objects.len(), self.count, "`read_object` reads what `put_object` has written");
+        objects.sort_unstable_by_key(|(kind, key, _)| (*kind, *key));
+        encode_sorted(state, objects.into_iter().filter(|(.., value)| value.is_some() || !state.is_base))
+    }
+}
+
+impl FromIterator<(ObjectKey, Option<Vec<u8>>)> for ObjectBuffer {
+    fn from_iter<I: IntoIterator<Item = (ObjectKey, Option<Vec<u8>>)>>(objects: I) -> ObjectBuffer {
+        let mut buffer = ObjectBuffer::default();
+        objects.into_iter().for_each(|(key, value)| buffer.push(&key, value.as_deref()));
+        buffer
+    }
+}
+
+fn put_object(out: &mut Vec<u8>, (kind, key, value): ObjectFields<'_>) {
+    assert!(key.len() + value.map_or(0, <[u8]>::len) <= OBJECT_BYTES_MAX, "the object exceeds the size limit");
+    out.push(kind);
+    varint::write_u64(out, key.len() as u64);
+    out.extend_from_slice(key);
+    varint::write_u64(out, value.map_or(0, |value| value.len() as u64 + 1));
+    out.extend_from_slice(value.unwrap_or_default());
 }
 
 /// Encodes the checkpoint `name` again under another number, which every block's checksum covers.
@@ -113,7 +178,7 @@ struct Writer {
     blocks: u32,
 }
 
-/// Approximate size of the output parts.
+/// Approximate size of the parts of a file, and of an [`ObjectBuffer`].
 const PART_BYTES: usize = 1024 * 1024;
 
 impl Writer {
@@ -142,21 +207,11 @@ impl Writer {
         Writer { name: state.name, out, parts: Vec::new(), blocks_at, raw, first_object_at: None, blocks: 0 }
     }
 
-    fn object(&mut self, key: &ObjectKey, value: Option<&[u8]>) {
-        assert!(key.key.len() + value.map_or(0, <[u8]>::len) <= OBJECT_BYTES_MAX, "the object exceeds the size limit");
+    fn object(&mut self, object: ObjectFields<'_>) {
         if self.first_object_at.is_none() {
             self.first_object_at = Some(self.raw.len() as u32);
         }
-        self.raw.push(key.kind);
-        varint::write_u64(&mut self.raw, key.key.len() as u64);
-        self.raw.extend_from_slice(&key.key);
-        match value {
-            None => self.raw.push(0),
-            Some(value) => {
-                varint::write_u64(&mut self.raw, value.len() as u64 + 1);
-                self.raw.extend_from_slice(value);
-            }
-        }
+        put_object(&mut self.raw, object);
         let mut from = 0;
         while self.raw.len() - from >= BLOCK_RAW_BYTES {
             self.block(from, from + BLOCK_RAW_BYTES);
@@ -280,7 +335,7 @@ impl<'a> Cursor<'a> {
     pub fn advance(&mut self) -> Result<bool, FormatError> {
         loop {
             match self.objects.read_next(&self.inflated[self.read_bytes..]) {
-                Ok(Some((_, _, value, rest))) => {
+                Ok(Some(((.., value), rest))) => {
                     self.value_bytes = value.map(<[u8]>::len);
                     self.read_bytes = self.inflated.len() - rest.len();
                     return Ok(true);
@@ -534,7 +589,7 @@ struct Objects {
 impl Objects {
     /// Like [`read_object`], but an object that is out of order is malformed too.
     fn read_next<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<ObjectRead<'a>>, Malformed> {
-        let Some(object @ (kind, key, ..)) = read_object(bytes)? else { return Ok(None) };
+        let Some(object @ ((kind, key, _), _)) = read_object(bytes)? else { return Ok(None) };
         if self.count > 0 && (self.key.kind, self.key.key.as_slice()) >= (kind, key) {
             return Err(Malformed);
         }
@@ -547,7 +602,7 @@ impl Objects {
     /// Reads all complete objects and returns the number of leftover bytes. `None` if an object is malformed or out of
     /// order.
     fn read(&mut self, mut bytes: &[u8], object: &mut impl FnMut(ObjectKey, Option<Vec<u8>>)) -> Option<usize> {
-        while let Some((_, _, value, rest)) = self.read_next(bytes).ok()? {
+        while let Some(((.., value), rest)) = self.read_next(bytes).ok()? {
             object(self.key.clone(), value.map(<[u8]>::to_vec));
             bytes = rest;
         }
@@ -557,8 +612,10 @@ impl Objects {
 
 struct Malformed;
 
-/// An object's kind, key and value, and the bytes behind the object.
-type ObjectRead<'a> = (u8, &'a [u8], Option<&'a [u8]>, &'a [u8]);
+/// An object's kind, key and value.
+type ObjectFields<'a> = (u8, &'a [u8], Option<&'a [u8]>);
+/// An object, and the bytes behind it.
+type ObjectRead<'a> = (ObjectFields<'a>, &'a [u8]);
 
 /// Returns `None` if the object is incomplete.
 fn read_object(bytes: &[u8]) -> Result<Option<ObjectRead<'_>>, Malformed> {
@@ -567,10 +624,10 @@ fn read_object(bytes: &[u8]) -> Result<Option<ObjectRead<'_>>, Malformed> {
     let Some((key, mut rest)) = rest.split_at_checked(key_bytes) else { return Ok(None) };
     let Some(value_bytes) = read_length(&mut rest)? else { return Ok(None) };
     if value_bytes == 0 {
-        return Ok(Some((kind, key, None, rest)));
+        return Ok(Some(((kind, key, None), rest)));
     }
     let Some((value, rest)) = rest.split_at_checked(value_bytes - 1) else { return Ok(None) };
-    Ok(Some((kind, key, Some(value), rest)))
+    Ok(Some(((kind, key, Some(value)), rest)))
 }
 
 /// Returns `None` if the varint is incomplete.
