@@ -186,7 +186,7 @@ impl Sequencer {
 
 impl Coordinator for Sequencer {
     fn properties(&self) -> Properties {
-        Properties { checks_capacity: true, ..Properties::default() }
+        Properties { checks_capacity: true, has_independent_pairs: true, ..Properties::default() }
     }
 
     fn copies(&self, _key: &[u8]) -> Vec<CopyOf> {

@@ -324,6 +324,7 @@ impl Coordinator for Sessions {
         Properties {
             checks_capacity: true,
             rewrites_definitions: true,
+            has_independent_pairs: true,
             original_of: Some(topic::original_of),
             key_words: Some(|exchange, keys| {
                 Some(format!("MQTT topic {}", topic::filter_of_rule(Some(exchange), Some(keys))?))

@@ -340,6 +340,9 @@ pub struct Properties {
     /// Clients' ordinary traffic rewrites the definitions, as a reconnect does with a session. A failback then keeps
     /// only the new definitions as orphans, and not the changed ones.
     pub rewrites_definitions: bool,
+    /// [`StateStore::apply`] never changes what [`StateStore::get`] returns for another key. A base checkpoint can then
+    /// take the pairs in slices between other commands, instead of holding the shard until it has copied all of them.
+    pub has_independent_pairs: bool,
     /// The timer gets the queues' time, which never jumps, because the queues have written the deadlines.
     pub uses_queue_clock: bool,
     /// The number of another coordinator that gets this coordinator's pairs as [`ShardChange::Followed`].

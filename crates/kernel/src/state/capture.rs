@@ -7,9 +7,14 @@
 //! A cut increments the generation. An uncaptured object is then encoded *before* its next change, and the rest are
 //! encoded in slices. The capture therefore equals the state at the cut, without a pause.
 //!
-//! Topics, hosted topics and key-value pairs are few and small, so the cut takes them immediately, by reference where
-//! possible. Routing state may be large, but its snapshot is O(1) and is encoded in slices.
+//! Topics and hosted topics are few, so the cut takes them immediately, by reference. Routing state may be large, but
+//! its snapshot is O(1) and is encoded in slices.
+//!
+//! A base also takes key-value pairs in slices, if their store declares that its pairs are independent. Any other store
+//! may change a pair together with another one, when that pair could no longer be saved. The cut takes such a store
+//! whole, and so it does with the changed pairs of a delta, which the memory tail bounds.
 
+use crate::api::account::Account;
 use crate::api::coordinator::{KvPair, StateStore};
 use crate::catalog::Topic;
 use crate::format::v1::checkpoint::{ObjectBuffer, ObjectKey};
@@ -19,6 +24,7 @@ use crate::log::partition::Partition;
 use crate::routing::Binding;
 use crate::state::State;
 use crate::state::routes::{DurableRoute, RoutesChanged, RoutesWalk};
+use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use bytes::Bytes;
 use model::planted::{Bug, planted};
 use model::{Offset, PartitionId, TopicId};
@@ -51,7 +57,17 @@ struct Capture {
     routes: Option<RoutesWalk>,
     /// A delta's added and removed bindings.
     bindings: btree_map::IntoIter<u64, Option<Arc<Binding>>>,
+    pairs: Option<PairsWalk>,
     out: ObjectBuffer,
+}
+
+/// A base's cursor over the key-value pairs that [`AccountUsage`] lists. It names a pair by [`AccountUsage::key`].
+#[derive(Debug, Default)]
+struct PairsWalk {
+    /// The pair that the walk has visited last. Empty at the start.
+    last: Bytes,
+    /// The later pairs that were changed or created since the cut, and that the walk must therefore skip.
+    changed: BTreeSet<Bytes>,
 }
 
 /// Encodes an exchange or a binding.
@@ -158,6 +174,7 @@ impl State {
             hosted: Vec::new(),
             routes: is_base.then(|| RoutesWalk::of(&self.routes)),
             bindings: if is_base { Default::default() } else { routes.bindings.into_iter() },
+            pairs: is_base.then(PairsWalk::default),
             out: ObjectBuffer::default(),
         };
         let meta = object::encode_meta(self.partition_next, self.producer_next, self.queue_ms);
@@ -166,9 +183,14 @@ impl State {
             capture.topics = self.topics.all().cloned().collect();
             capture.hosted = self.hosted.values().map(|topic| topic.hosted.clone()).collect();
             for (which, hosted) in &self.stores {
-                hosted.store().snapshot(&mut |pair| {
-                    capture.out.push(&object::key_pair(*which, &pair.key), pair.value.as_deref())
-                });
+                if self.has_independent_pairs(*which) {
+                    debug_assert!(self.walk_finds_all_pairs(*which), "store {which} has a pair that was never applied");
+                } else if *which != ACCOUNT_USAGE {
+                    let out = &mut capture.out;
+                    hosted
+                        .store()
+                        .snapshot(&mut |pair| out.push(&object::key_pair(*which, &pair.key), pair.value.as_deref()));
+                }
             }
         } else {
             for id in topics {
@@ -199,8 +221,8 @@ impl State {
     /// Encodes up to `objects_max` more objects. Returns the capture once it is complete.
     pub(crate) fn continue_capture(&mut self, objects_max: usize) -> Option<ObjectBuffer> {
         let generation = self.changes.generation;
+        let mut left = objects_max - self.capture_pairs(objects_max);
         let capture = self.changes.capture.as_mut()?;
-        let mut left = objects_max;
         while left > 0
             && let Some(topic) = capture.topics.pop()
         {
@@ -249,8 +271,11 @@ impl State {
             };
             let Some(id) = id else {
                 debug_assert!(
-                    capture.topics.is_empty() && capture.hosted.is_empty() && capture.routes.is_none(),
-                    "a capture ends only once it has encoded all topics and routes"
+                    capture.topics.is_empty()
+                        && capture.hosted.is_empty()
+                        && capture.routes.is_none()
+                        && capture.pairs.is_none(),
+                    "a capture ends only once it has encoded all topics, routes and pairs"
                 );
                 return self.changes.capture.take().map(|capture| capture.out);
             };
@@ -262,5 +287,172 @@ impl State {
             partition.captured = generation;
         }
         None
+    }
+
+    /// Called before a key-value pair or its account changes, with the store and the key of the entry.
+    pub(super) fn before_pair_change(&mut self, which: u8, key: &[u8]) {
+        let Some(mut capture) = self.changes.capture.take_if(|capture| capture.pairs.is_some()) else { return };
+        let name = if which == ACCOUNT_USAGE { Bytes::copy_from_slice(key) } else { AccountUsage::key(which, key) };
+        if let Some(walk) = &mut capture.pairs
+            && let Some((&which, key)) = name.split_first()
+            && has_accounts(which)
+            && name > walk.last
+            && walk.changed.insert(name.clone())
+        {
+            let account = self.account_usage().and_then(|usage| usage.account_of(which, Life::Durable, key));
+            self.write_pair(&mut capture.out, which, key, account);
+        }
+        self.changes.capture = Some(capture);
+    }
+
+    /// Visits up to `pairs_max` more pairs of a base. Returns the count, which is below `pairs_max` only at the end.
+    pub(super) fn capture_pairs(&mut self, pairs_max: usize) -> usize {
+        let Some(mut capture) = self.changes.capture.take_if(|capture| capture.pairs.is_some()) else { return 0 };
+        let mut count = 0;
+        if let Some((walk, usage)) = capture.pairs.as_mut().zip(self.account_usage()) {
+            let last = walk.last.clone();
+            let (first_store, after) = last.split_first().map_or((0, None), |(which, key)| (*which, Some(key)));
+            for (which, key, account) in usage.pairs_after(first_store, after).take(pairs_max) {
+                walk.last = AccountUsage::key(which, key);
+                if !walk.changed.remove(&walk.last) {
+                    self.write_pair(&mut capture.out, which, key, account);
+                }
+                count += 1;
+            }
+        }
+        if count < pairs_max {
+            capture.pairs = None;
+        }
+        self.changes.capture = Some(capture);
+        count
+    }
+
+    /// Encodes a pair's account, and the pair itself unless the cut has taken its whole store.
+    fn write_pair(&self, out: &mut ObjectBuffer, which: u8, key: &[u8], account: Option<&Account>) {
+        if self.has_independent_pairs(which)
+            && let Some(value) = self.store(which).and_then(|store| store.get(&Bytes::copy_from_slice(key)))
+        {
+            out.push(&object::key_pair(which, key), Some(&value));
+        }
+        if let Some(account) = account {
+            out.push(&object::key_pair(ACCOUNT_USAGE, &AccountUsage::key(which, key)), Some(&account.encode()));
+        }
+    }
+
+    fn has_independent_pairs(&self, which: u8) -> bool {
+        has_accounts(which) && self.stores.get(&which).is_some_and(|hosted| hosted.properties.has_independent_pairs)
+    }
+
+    /// True if a walk gives exactly the store's own snapshot.
+    fn walk_finds_all_pairs(&self, which: u8) -> bool {
+        let Some((store, usage)) = self.store(which).zip(self.account_usage()) else { return false };
+        let listed = usage.pairs_after(which, None).take_while(|(of, ..)| *of == which);
+        let keys = listed.map(|(_, key, _)| Bytes::copy_from_slice(key));
+        keys.filter_map(|key| store.get(&key).map(|value| (key, value))).eq(pairs_of(store))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Catalog;
+    use crate::format::v1::checkpoint::{self, CheckpointState};
+    use crate::format::v1::entry::Entry;
+    use crate::state::stores::HostedStore;
+    use crate::tables::table::{Row, Table};
+    use model::storage::{BlobKind, BlobName};
+    use model::{Lsn, NamespaceId, ShardEpoch, ShardId};
+    use proptest::prelude::*;
+    use std::ops::RangeInclusive;
+
+    const INDEPENDENT: u8 = 1;
+    const DEPENDENT: u8 = 2;
+
+    /// A key is one byte, and the deletion of the topic with that first byte removes the pair.
+    struct Pairs<const WHICH: u8>;
+
+    impl<const WHICH: u8> Row for Pairs<WHICH> {
+        const TABLE: u8 = WHICH;
+        type Key = Bytes;
+        type Value = Bytes;
+
+        fn mirroring(_key: &[u8]) -> crate::api::coordinator::Mirroring {
+            crate::api::coordinator::Mirroring::Stays
+        }
+
+        fn held_bytes(_key: &Bytes, _value: &Bytes) -> u64 {
+            1
+        }
+
+        fn keys_of_topic(topic: TopicId) -> Option<RangeInclusive<Bytes>> {
+            Some(vec![topic.0[0]].into()..=vec![topic.0[0]].into())
+        }
+    }
+
+    fn state() -> State {
+        let mut independent = HostedStore::of_table(Table::<Pairs<INDEPENDENT>>::new());
+        independent.properties.has_independent_pairs = true;
+        let dependent = HostedStore::of_table(Table::<Pairs<DEPENDENT>>::new());
+        let stores = vec![independent, dependent, HostedStore::of_table(AccountUsage::default())];
+        State::new(Catalog::of_home_shard(ShardId(0)), stores)
+    }
+
+    fn put(which: u8, key: &[u8], value: Option<Bytes>) -> Entry {
+        Entry::KvPair { which, pair: KvPair { key: Bytes::copy_from_slice(key), value } }
+    }
+
+    fn entries() -> impl Strategy<Value = Entry> {
+        (0..16u8, INDEPENDENT..=DEPENDENT, 0..6u8, any::<u8>()).prop_map(|(kind, which, key, value)| match kind {
+            0 => Entry::TopicDelete(TopicId([key; 16])),
+            1..4 => put(which, &[key], None),
+            4..9 => {
+                let account = Account { namespace: NamespaceId(value.into()), user: None };
+                put(ACCOUNT_USAGE, &[which, key], Some(account.encode()))
+            }
+            _ => put(which, &[key], Some(vec![value].into())),
+        })
+    }
+
+    fn stored(captured: &ObjectBuffer) -> Vec<(ObjectKey, Vec<u8>)> {
+        let name = BlobName { shard: ShardId(0), kind: BlobKind::Checkpoint, number: 1 };
+        let epoch = ShardEpoch(1);
+        let segments = Vec::new();
+        let base =
+            CheckpointState { name, epoch, is_base: true, base_number: 1, previous: None, lsn: Lsn(1), segments };
+        let mut objects = Vec::new();
+        checkpoint::decode(&captured.encode(&base).concat(), name, |key, value| objects.push((key, value.unwrap())))
+            .unwrap();
+        objects
+    }
+
+    proptest! {
+        #[test]
+        fn a_base_has_the_pairs_and_accounts_of_its_cut_whatever_changes_between_its_slices(
+            earlier in prop::collection::vec(entries(), 0..40),
+            between_slices in prop::collection::vec(prop::collection::vec(entries(), 0..4), 0..14),
+        ) {
+            let mut state = state();
+            earlier.iter().for_each(|entry| state.apply(Lsn(1), entry));
+            let expected = state.objects();
+            state.begin_capture(true);
+            let captured = between_slices.iter().find_map(|later| {
+                later.iter().for_each(|entry| state.apply(Lsn(2), entry));
+                state.continue_capture(1)
+            });
+            let captured = captured.or_else(|| state.continue_capture(usize::MAX)).unwrap();
+            prop_assert_eq!(stored(&captured), expected);
+        }
+    }
+
+    #[test]
+    fn the_cut_of_a_base_encodes_no_independent_pair_and_each_slice_only_its_share() {
+        let mut state = state();
+        (0..100).for_each(|key| state.apply(Lsn(1), &put(INDEPENDENT, &[key], Some(Bytes::new()))));
+        state.begin_capture(true);
+        for slice_count in 0..5 {
+            let objects = stored(&state.changes.capture.as_ref().unwrap().out);
+            assert_eq!(objects.iter().filter(|(key, _)| key.kind == object::PAIR).count(), 10 * slice_count);
+            assert!(state.continue_capture(10).is_none());
+        }
     }
 }

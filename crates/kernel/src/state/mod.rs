@@ -284,6 +284,8 @@ impl State {
                     }
                     self.join(gone.namespace, &gone.name);
                 }
+                // A store names the forgotten pairs only afterwards, which is too late for a running capture.
+                self.capture_pairs(usize::MAX);
                 let mut forgotten = Vec::new();
                 for (which, hosted) in &mut self.stores {
                     for key in hosted.store_mut().forget_topic(*topic) {
@@ -322,6 +324,7 @@ impl State {
             }
             Entry::Transactions { partition, change } => self.change_transactions(lsn, *partition, change),
             Entry::KvPair { which, pair } => {
+                self.before_pair_change(*which, &pair.key);
                 if let Some(hosted) = self.stores.get_mut(which) {
                     hosted.last_lsn = lsn;
                     self.changes.pair(*which, &pair.key);
@@ -622,6 +625,8 @@ impl State {
         for which in [COPY_POSITIONS, COPY_HISTORIES] {
             let Some(positions) = self.stores.get_mut(&which) else { continue };
             for key in positions.store_mut().forget_topic(topic) {
+                // A running capture has taken these tables at its cut, but may still need the pair's account.
+                self.before_pair_change(which, &key);
                 self.changes.pair(which, &key);
                 self.count_pair(which, &KvPair { key, value: None });
             }

@@ -87,13 +87,17 @@ impl AccountUsage {
         self.get(which, life, key)?.account.as_ref()
     }
 
-    /// The coordinator and the key of the first key-value pair behind `after`.
+    /// The coordinator, the key and the account of each key-value pair behind the pair `after` of `which`, in order.
     /// `None` begins with the first pair of `which`.
-    pub(crate) fn next_pair(&self, which: u8, after: Option<&[u8]>) -> Option<(u8, &[u8])> {
-        self.books.range(which..).find_map(|(of, book)| {
+    pub(crate) fn pairs_after<'a>(
+        &'a self,
+        which: u8,
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (u8, &'a [u8], Option<&'a Account>)> {
+        self.books.range(which..).flat_map(move |(of, book)| {
             let from = after.filter(|_| *of == which).map_or(Bound::Unbounded, Bound::Excluded);
-            let (key, _) = book.by_life[Life::Durable as usize].range::<[u8], _>((from, Bound::Unbounded)).next()?;
-            Some((*of, &**key))
+            let holdings = book.by_life[Life::Durable as usize].range::<[u8], _>((from, Bound::Unbounded));
+            holdings.map(|(key, holding)| (*of, &**key, holding.account.as_ref()))
         })
     }
 
@@ -165,11 +169,9 @@ impl StateStore for AccountUsage {
     }
 
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        for (which, book) in &self.books {
-            for (key, holding) in &book.by_life[Life::Durable as usize] {
-                if let Some(account) = &holding.account {
-                    emit(KvPair { key: AccountUsage::key(*which, key), value: Some(account.encode()) });
-                }
+        for (which, key, account) in self.pairs_after(0, None) {
+            if let Some(account) = account {
+                emit(KvPair { key: AccountUsage::key(which, key), value: Some(account.encode()) });
             }
         }
     }

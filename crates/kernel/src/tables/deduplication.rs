@@ -185,7 +185,7 @@ impl Deduplicator {
 
 impl Coordinator for Deduplicator {
     fn properties(&self) -> Properties {
-        Properties { uses_queue_clock: true, ..Properties::default() }
+        Properties { uses_queue_clock: true, has_independent_pairs: true, ..Properties::default() }
     }
 
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {

@@ -101,9 +101,8 @@ impl Walk {
                 Walk::Pairs { which: 0, after: None }
             }
             Walk::Pairs { which, after } => {
-                match state.account_usage().and_then(|account_usage| account_usage.next_pair(*which, after.as_deref()))
-                {
-                    Some((which, key)) => {
+                match state.account_usage().and_then(|usage| usage.pairs_after(*which, after.as_deref()).next()) {
+                    Some((which, key, _)) => {
                         if objects.owns_pair(which, key) {
                             visit(Object::KvPair(which, key));
                         }
