@@ -96,6 +96,11 @@ impl Capture {
 }
 
 impl Changes {
+    /// The partitions that have changed since the last cut, in any order. Some may be gone, or be listed twice.
+    pub(crate) fn partitions(&self) -> &[PartitionId] {
+        &self.partitions
+    }
+
     /// Called before a partition changes.
     pub(crate) fn before_change(&mut self, partition: &mut Partition) {
         if let Some(capture) = &mut self.capture

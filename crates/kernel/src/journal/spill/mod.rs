@@ -108,8 +108,9 @@ struct Job {
     stage: Stage,
     requested: bool,
     is_base: bool,
-    /// The capture cursor.
-    from: Option<(PartitionId, Offset)>,
+    /// The partitions whose batches are not captured yet. The last one is next, from the offset `from` on.
+    partitions: Vec<PartitionId>,
+    from: Offset,
     chunks: Vec<PartitionChunk>,
     captured_bytes: u64,
     /// The captured batches that are large enough for lending and for the cache.
@@ -274,6 +275,15 @@ impl Journal {
             || spill.chain.len() >= CHAIN_MAX
             || spill.delta_bytes > spill.base_bytes.max(DELTA_BYTES_MIN);
         let checkpoint = spill.take_checkpoint_number();
+        // The previous spill has emptied all tails up to its cut, so only a partition that has changed since can have a
+        // batch. Visiting a million idle queues would take longer than the rest of the spill.
+        let mut partitions = self.state.changes.partitions().to_vec();
+        partitions.sort_unstable_by_key(|id| Reverse(*id));
+        partitions.dedup();
+        debug_assert!(self.state.partitions.iter().all(|partition| {
+            partition.tail.is_empty()
+                || partitions.binary_search_by_key(&Reverse(partition.id), |id| Reverse(*id)).is_ok()
+        }));
         self.state.begin_capture(is_base);
         self.merge.spill_begins(self.tail.bytes());
         let mut segments = self.segments.referred();
@@ -294,7 +304,8 @@ impl Journal {
             stage: Stage::Capturing,
             requested,
             is_base,
-            from: Some((PartitionId(0), Offset(0))),
+            partitions,
+            from: Offset(0),
             chunks: Vec::new(),
             captured_bytes: 0,
             larges: Vec::new(),
@@ -338,23 +349,18 @@ impl Journal {
         let mut partitions = 0;
         while batches < BATCHES_A_SLICE
             && partitions < PARTITIONS_A_SLICE
-            && let Some((id, offset)) = job.from
+            && let Some(id) = job.partitions.pop()
         {
             partitions += 1;
-            let Some(partition) =
-                self.state.partitions.ids_from(id).next().and_then(|id| self.state.partitions.get(id))
-            else {
-                job.from = None;
-                break;
-            };
-            let offset = if partition.id == id { offset } else { Offset(0) };
-            job.from = Some((PartitionId(partition.id.0 + 1), Offset(0)));
+            let offset = std::mem::replace(&mut job.from, Offset(0));
+            let Some(partition) = self.state.partitions.get(id) else { continue };
             for entry in partition.tail.range(partition.tail_index(offset)..) {
                 if self.tail.lsn(entry) > cut {
                     break;
                 }
                 if batches == BATCHES_A_SLICE {
-                    job.from = Some((partition.id, entry.base));
+                    job.partitions.push(id);
+                    job.from = entry.base;
                     break;
                 }
                 let Some(bytes) = self.tail.batch_as_logged(entry) else { break };
@@ -386,7 +392,7 @@ impl Journal {
                 }
             }
         }
-        if job.from.is_none() && job.objects.is_some() {
+        if job.partitions.is_empty() && job.objects.is_some() {
             self.ask_for_slots();
         }
     }
