@@ -23,6 +23,7 @@ use kernel::auth::{Action, Admission, Principal};
 use kernel::routing::Arguments;
 use kernel::{Command, Ctx, Reply};
 use model::{ConnectionId, NamespaceId, TopicId};
+use std::ops::Bound::Included;
 use std::sync::Arc;
 
 /// One decision looks at this many subscriptions.
@@ -102,7 +103,7 @@ impl Sessions {
     fn sweep(&mut self, namespace: NamespaceId, from: &[u8], is_wanted: impl Fn(&str) -> bool) -> Option<Bytes> {
         let first = Key::new(SUBSCRIPTION, namespace, from);
         let slice_of = |table| {
-            let keys = self.store.table(table).range(first.clone()..).map(|(key, _)| key);
+            let keys = self.store.table(table).iter_from(Included(&first)).map(|(key, _)| key);
             let keys = keys.take_while(|key| (key.kind(), key.namespace()) == (SUBSCRIPTION, namespace));
             keys.take(SLICE_SUBSCRIPTIONS_MAX + 1)
         };

@@ -480,7 +480,7 @@ impl StateStore for Sessions {
     }
 
     fn snapshot(&self, emit: &mut dyn FnMut(KvPair)) {
-        for (key, value) in self.store.table(Table::Durable) {
+        for (key, value) in self.store.table(Table::Durable).iter() {
             // A clone would give each stored key a reference count of its own, for good.
             emit(KvPair { key: Bytes::copy_from_slice(&key.0), value: Some(Bytes::copy_from_slice(value)) });
         }

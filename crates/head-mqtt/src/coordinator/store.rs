@@ -8,11 +8,13 @@
 use super::pairs::{Key, MessageValue, RETAINED, SESSION, SHARE, SUBSCRIPTION, SYSTEM};
 use crate::topic;
 use bytes::Bytes;
+use kernel::collections::sorted_map::SortedMap;
 use model::NamespaceId;
 use model::partitioner::stable_hash;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Included;
 
-/// The memory of a key-value pair beside its bytes: 48 in a tree node that may be half empty, and two allocations.
+/// The memory of a key-value pair beside its bytes: 48 in a chunk that may be half empty, and two allocations.
 pub const PAIR_BYTES: usize = 128;
 
 /// Selects a table. Clean sessions and `$SYS` are volatile, and cost no write.
@@ -36,7 +38,7 @@ pub struct Counts {
 
 #[derive(Debug, Default)]
 pub struct Store {
-    tables: [BTreeMap<Key, Box<[u8]>>; 2],
+    tables: [SortedMap<Key, Box<[u8]>>; 2],
     /// The key-value pairs to look at, by wall-clock time. A timer may be early or needless, but never missing.
     timers: BTreeSet<(u64, Key)>,
     members: BTreeMap<Key, i64>,
@@ -48,7 +50,7 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn table(&self, table: Table) -> &BTreeMap<Key, Box<[u8]>> {
+    pub fn table(&self, table: Table) -> &SortedMap<Key, Box<[u8]>> {
         &self.tables[table as usize]
     }
 
@@ -68,14 +70,15 @@ impl Store {
 
     /// The key-value pairs whose keys begin with `prefix`.
     pub fn under(&self, table: Table, prefix: Key) -> impl Iterator<Item = (&Key, &[u8])> {
-        let pairs = self.table(table).range(prefix.clone()..);
+        let pairs = self.table(table).iter_from(Included(&prefix));
         pairs.take_while(move |(key, _)| key.0.starts_with(&prefix.0)).map(|(key, value)| (key, &**value))
     }
 
     /// The key-value pairs of both tables that have the kind and the namespace of `first`, in order from that key on.
     pub fn onward(&self, first: Key) -> impl Iterator<Item = (&Key, &[u8])> {
         let range = (first.kind(), first.namespace());
-        let [mut durable, mut volatile] = self.tables.each_ref().map(|table| table.range(&first..).peekable());
+        let [mut durable, mut volatile] =
+            self.tables.each_ref().map(|table| table.iter_from(Included(&first)).peekable());
         let merged = std::iter::from_fn(move || match (durable.peek(), volatile.peek()) {
             (Some((one, _)), Some((other, _))) if other < one => volatile.next(),
             _ => durable.next().or_else(|| volatile.next()),
@@ -121,7 +124,12 @@ impl Store {
     /// whole frame in memory.
     pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let key = Key(Bytes::copy_from_slice(key));
-        let old = self.tables[table as usize].remove(&key);
+        let pairs = &mut self.tables[table as usize];
+        let old = match value {
+            // A clone would give the stored key a reference count of its own, for good.
+            Some(value) => pairs.insert(Key(Bytes::copy_from_slice(&key.0)), value.into()),
+            None => pairs.remove(&key),
+        };
         let weigh = |value: Option<&[u8]>| value.map_or(0, |value| PAIR_BYTES + key.0.len() + value.len());
         self.bytes = self.bytes + weigh(value) - weigh(old.as_deref());
         if key.kind() == RETAINED {
@@ -140,11 +148,9 @@ impl Store {
         if let Some(due_ms) = old.and_then(|old| key.due_ms(&old)) {
             self.timers.remove(&(due_ms, key.clone()));
         }
-        let Some(value) = value else { return };
-        if let Some(due_ms) = key.due_ms(value).filter(|_| table == Table::Durable) {
-            self.wake_at(due_ms, key.clone());
+        if let Some(due_ms) = value.and_then(|value| key.due_ms(value)).filter(|_| table == Table::Durable) {
+            self.wake_at(due_ms, key);
         }
-        self.tables[table as usize].insert(key, value.into());
     }
 
     /// Sets a timer that is due already.
@@ -213,7 +219,8 @@ pub type MovedStore = (BTreeMap<Key, Box<[u8]>>, BTreeSet<(u64, Key)>);
 
 impl Store {
     pub fn hand_over(&self) -> MovedStore {
-        (self.table(Table::Volatile).clone(), self.timers.clone())
+        let pairs = self.table(Table::Volatile).iter().map(|(key, value)| (key.clone(), value.clone()));
+        (pairs.collect(), self.timers.clone())
     }
 
     /// The carried timers replace those of the replay, which takes every connection for lost.

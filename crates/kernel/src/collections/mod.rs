@@ -3,5 +3,6 @@
 
 pub(crate) mod small_map;
 pub(crate) mod sorted_list;
+pub mod sorted_map;
 pub mod timer;
 pub(crate) mod trail;

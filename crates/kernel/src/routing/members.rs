@@ -7,7 +7,7 @@
 //! A set usually has one member, but a fanout may have a hundred thousand. A single queue needs no allocation.
 //! Cloning is O(1) in all forms.
 
-use crate::collections::sorted_list::Multiset;
+use crate::collections::sorted_map::Multiset;
 use crate::routing::Destination;
 use foldhash::fast::FixedState;
 use model::PartitionId;
@@ -34,7 +34,7 @@ impl Members {
         match self {
             Members::None => {}
             Members::One(queue) => take(Destination::Queue(*queue)),
-            Members::Many(many) => many.iter().for_each(|(destination, _)| take(destination)),
+            Members::Many(many) => many.values().for_each(take),
         }
     }
 

@@ -44,7 +44,7 @@ pub use destinations::{Destinations, Set};
 pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
 use crate::api::origin::Origin;
-use crate::collections::sorted_list::Multiset;
+use crate::collections::sorted_map::Multiset;
 use binding_table::BindingTable;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
@@ -295,7 +295,7 @@ impl Router {
 
     /// The topics that have bindings to `destination`, each with the number of those bindings.
     pub fn sources(&self, destination: Destination) -> impl Iterator<Item = (TopicId, usize)> {
-        let from = self.into.iter_from((destination, TopicId([0; 16])));
+        let from = self.into.counts_from((destination, TopicId([0; 16])));
         from.take_while(move |((to, _), _)| *to == destination).map(|((_, source), count)| (source, count as usize))
     }
 

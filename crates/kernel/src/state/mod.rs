@@ -43,6 +43,7 @@ use crate::log::transactions::Change;
 use crate::mirror::SiteRole;
 use crate::mirror::ancestry::Ancestry;
 use crate::mirror::table::{SITES, SiteTable};
+use crate::routing::Binding;
 use crate::tables::account_usage::{ACCOUNT_USAGE, AccountUsage, Life, has_accounts};
 use crate::tables::copy_positions::{COPY_HISTORIES, COPY_POSITIONS};
 use crate::tables::delay_counts::{self, DELAY_COUNTS, DelayCount, DelayCounts};
@@ -763,7 +764,10 @@ impl State {
             }
             Object::Exchange(namespace, exchange) => self.load_route(RouteChange::Put(namespace, Arc::new(exchange))),
             // Both ends are already loaded, because objects are sorted by kind.
-            Object::Binding(binding) => self.load_route(RouteChange::Bind(Arc::new(binding))),
+            Object::Binding(binding) => {
+                let user = self.routes.shared_user(&binding).or(binding.user);
+                self.load_route(RouteChange::Bind(Arc::new(Binding { user, ..binding })));
+            }
         }
         Ok(())
     }

@@ -93,6 +93,11 @@ impl Routes {
         of.map(|(_, exchange)| exchange)
     }
 
+    /// An existing copy of the name of the binding's user, so that a million loaded bindings can share one copy.
+    pub(super) fn shared_user(&self, binding: &Binding) -> Option<Arc<str>> {
+        self.tally.shared_name(self.by_id.get(&binding.source)?.0, binding.user.as_ref())
+    }
+
     fn survives(&self, id: TopicId) -> bool {
         self.get(id).is_some_and(|exchange| exchange.settings.life == Lifetime::Durable)
     }

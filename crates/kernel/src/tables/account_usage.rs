@@ -15,6 +15,7 @@
 
 use crate::api::account::Account;
 use crate::api::coordinator::{KvPair, Mirroring, StateStore};
+use crate::collections::sorted_map::SortedMap;
 use crate::limits::footprint::Tally;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use std::ops::Bound;
 /// A checkpoint loads in this order, so no account precedes its key-value pair.
 pub const ACCOUNT_USAGE: u8 = 192;
 
-/// One entry in a tree node that may be half empty, and the allocation of its key.
+/// One entry in a chunk that may be half empty, and the allocation of its key.
 const ENTRY_BYTES: usize = 128;
 
 /// Whether a holding is a key-value pair, or memory that a restart frees.
@@ -44,11 +45,11 @@ pub(crate) struct AccountUsage {
 /// The holdings of one coordinator.
 #[derive(Debug, Default)]
 struct Book {
-    by_life: [BTreeMap<Box<[u8]>, Holding>; 2],
+    by_life: [SortedMap<Box<[u8]>, Holding>; 2],
     tally: Tally,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Holding {
     account: Option<Account>,
     bytes: u64,
@@ -96,7 +97,7 @@ impl AccountUsage {
     ) -> impl Iterator<Item = (u8, &'a [u8], Option<&'a Account>)> {
         self.books.range(which..).flat_map(move |(of, book)| {
             let from = after.filter(|_| *of == which).map_or(Bound::Unbounded, Bound::Excluded);
-            let holdings = book.by_life[Life::Durable as usize].range::<[u8], _>((from, Bound::Unbounded));
+            let holdings = book.by_life[Life::Durable as usize].iter_from(from);
             holdings.map(|(key, holding)| (*of, &**key, holding.account.as_ref()))
         })
     }
@@ -206,7 +207,7 @@ pub(crate) type Charge = (Vec<u8>, u64, Option<Account>);
 
 impl AccountUsage {
     pub(crate) fn volatile_charges(&self, which: u8) -> Vec<Charge> {
-        let volatile = self.books.get(&which).into_iter().flat_map(|book| &book.by_life[Life::Volatile as usize]);
+        let volatile = self.books.get(&which).into_iter().flat_map(|book| book.by_life[Life::Volatile as usize].iter());
         volatile
             .map(|(key, held)| (key.to_vec(), held.bytes - AccountUsage::memory_bytes(key, 0), held.account.clone()))
             .collect()

@@ -168,6 +168,7 @@ fn attach_runs(
     compacted: &BTreeMap<PartitionId, Compacted>,
 ) -> Result<Segments, OpenError> {
     let mut segments = Segments::default();
+    let mut with_runs = Vec::new();
     for index in indexes {
         let runs = run_refs(&index);
         segments.insert(index);
@@ -177,12 +178,15 @@ fn attach_runs(
                 && run.end > partition.needed_from()
                 && !compacted.get(&id).is_some_and(|row| row.replaces(run.segment, run.first))
             {
+                if partition.runs.is_empty() {
+                    with_runs.push(id);
+                }
                 partition.run_bytes += segments.retain(&run);
                 partition.runs.push(run);
             }
         }
     }
-    for id in state.partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
+    for id in with_runs {
         if let Some(partition) = state.partitions.get_mut(id) {
             partition.runs.sort_by_key(|run| run.first);
             if let Some(pair) = partition.runs.windows(2).find(|pair| pair[0].end > pair[1].first) {
