@@ -14,7 +14,7 @@ use model::partitioner::stable_hash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 
-/// The memory of a key-value pair beside its bytes: 48 in a chunk that may be half empty, and two allocations.
+/// The memory of a key-value pair beside its bytes: up to twice 48 in a [`SortedMap`], and two allocations.
 pub const PAIR_BYTES: usize = 128;
 
 /// Selects a table. Clean sessions and `$SYS` are volatile, and cost no write.
@@ -124,9 +124,11 @@ impl Store {
     /// whole frame in memory.
     pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let key = Key(Bytes::copy_from_slice(key));
+        let due_ms = value.and_then(|value| key.due_ms(value)).filter(|_| table == Table::Durable);
         let pairs = &mut self.tables[table as usize];
         let old = match value {
-            // A clone would give the stored key a reference count of its own, for good.
+            // A timer shares the bytes of the stored key. Without a timer, a clone would only add a reference count.
+            Some(value) if due_ms.is_some() => pairs.insert(key.clone(), value.into()),
             Some(value) => pairs.insert(Key(Bytes::copy_from_slice(&key.0)), value.into()),
             None => pairs.remove(&key),
         };
@@ -148,7 +150,7 @@ impl Store {
         if let Some(due_ms) = old.and_then(|old| key.due_ms(&old)) {
             self.timers.remove(&(due_ms, key.clone()));
         }
-        if let Some(due_ms) = value.and_then(|value| key.due_ms(value)).filter(|_| table == Table::Durable) {
+        if let Some(due_ms) = due_ms {
             self.wake_at(due_ms, key);
         }
     }

@@ -7,10 +7,15 @@
 //! each change copies its own chunk if that is still shared. A persistent tree would allocate twice for each item,
 //! which costs over 100 bytes and most of the time that a start spends on a binding.
 //!
-//! Invariant: no chunk is empty or longer than `CHUNK_MAX`, and two neighbours hold more than `CHUNK_MAX / 2` together.
+//! A split or a join shifts the list of chunks, which has about one pointer for each hundred items.
+//!
+//! Invariants, on which the memory charges of the users rely:
+//! - No chunk is empty or longer than `CHUNK_MAX`, and two neighbours hold more than `CHUNK_MAX / 2` items together.
+//! - A chunk's capacity is at most twice its length.
 
 use std::sync::Arc;
 
+/// A change shifts or copies up to this many items, which is some 6 KB in the largest lists.
 const CHUNK_MAX: usize = 128;
 
 /// A list that its user keeps sorted, by inserting each item at the [`SortedList::partition_point`] of its key.
@@ -36,16 +41,12 @@ impl<T: Clone> SortedList<T> {
     /// The position of the first item for which `is_before` is false, as in [`slice::partition_point`].
     pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> Position {
         let Some((last, others)) = self.chunks.split_last() else { return Position::default() };
-        // A start loads its items in ascending order.
+        // A start loads most items in ascending order.
         if last.last().is_some_and(&is_before) {
             return Position { chunk: others.len(), index: last.len() };
         }
         let chunk = others.partition_point(|items| items.last().is_some_and(&is_before));
         Position { chunk, index: self.chunks[chunk].partition_point(is_before) }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
@@ -61,7 +62,7 @@ impl<T: Clone> SortedList<T> {
         self.chunks.get(at.chunk)?.get(at.index)
     }
 
-    /// The caller must not change the item's order.
+    /// The caller must not change the item's sort key.
     pub(crate) fn get_mut(&mut self, at: Position) -> Option<&mut T> {
         Arc::make_mut(Arc::make_mut(&mut self.chunks).get_mut(at.chunk)?).get_mut(at.index)
     }
@@ -74,12 +75,12 @@ impl<T: Clone> SortedList<T> {
         };
         let items = Arc::make_mut(items);
         if items.len() < CHUNK_MAX {
-            return items.insert(at.index, item);
+            return insert_into(items, at.index, item);
         }
         let mut upper = items.split_off(CHUNK_MAX / 2);
         match at.index.checked_sub(CHUNK_MAX / 2) {
-            Some(index) => upper.insert(index, item),
-            None => items.insert(at.index, item),
+            Some(index) => insert_into(&mut upper, index, item),
+            None => insert_into(items, at.index, item),
         }
         chunks.insert(at.chunk + 1, Arc::new(upper));
     }
@@ -94,18 +95,28 @@ impl<T: Clone> SortedList<T> {
             chunks.remove(at.chunk);
             return item;
         }
-        if items.capacity() > 4 * items.len() {
-            items.shrink_to(2 * items.len());
+        if items.capacity() > 2 * items.len() {
+            items.shrink_to(items.len() + items.len() / 2);
         }
         // Join the chunk with its successor, and then its predecessor with the result.
         for lower in (at.chunk.saturating_sub(1)..=at.chunk).rev() {
             if chunks.get(lower + 1).is_some_and(|upper| chunks[lower].len() + upper.len() <= CHUNK_MAX / 2) {
                 let upper = chunks.remove(lower + 1);
-                Arc::make_mut(&mut chunks[lower]).extend(Arc::unwrap_or_clone(upper));
+                let joined = Arc::make_mut(&mut chunks[lower]);
+                joined.reserve_exact(upper.len());
+                joined.extend(Arc::unwrap_or_clone(upper));
             }
         }
         item
     }
+}
+
+/// A full chunk doubles, but never beyond `CHUNK_MAX`.
+fn insert_into<T>(items: &mut Vec<T>, index: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(items.len().min(CHUNK_MAX - items.len()));
+    }
+    items.insert(index, item);
 }
 
 #[cfg(test)]
@@ -134,11 +145,11 @@ mod tests {
                         prop_assert_eq!(list.remove(at), item);
                     }
                     prop_assert!(list.chunks.iter().all(|items| (1..=CHUNK_MAX).contains(&items.len())));
+                    prop_assert!(list.chunks.iter().all(|items| items.capacity() <= CHUNK_MAX.min(2 * items.len())));
                     prop_assert!(list.chunks.windows(2).all(|pair| pair[0].len() + pair[1].len() > CHUNK_MAX / 2));
                 }
                 prop_assert!(list.iter().eq(&tree) && snapshot.iter().eq(&before));
                 prop_assert!(list.iter_from(list.partition_point(|known| *known < first)).eq(tree.range(first..)));
-                prop_assert_eq!(list.is_empty(), tree.is_empty());
             }
         }
     }

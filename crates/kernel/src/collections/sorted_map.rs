@@ -3,8 +3,9 @@
 //!
 //! Owns: the containers. Must not know: their users.
 //!
-//! A start inserts its keys in ascending order. A `BTreeMap` then compares each key with some fifty others, and leaves
-//! its nodes half empty. This map compares such a key once, and wastes nothing.
+//! A start inserts most keys in ascending order. A `BTreeMap` then compares each key with some fifty others, and leaves
+//! its nodes half empty. This map compares such a key once, and fills its chunks. In any order, an entry takes at most
+//! twice its size, as in a `BTreeMap`.
 
 use super::sorted_list::{Position, SortedList};
 use std::borrow::Borrow;
@@ -39,10 +40,10 @@ impl<K: Clone + Ord, V: Clone> SortedMap<K, V> {
         self.0.get_mut(self.search(key).ok()?).map(|(_, value)| value)
     }
 
-    /// Returns the previous value.
+    /// Returns the previous value. Unlike a `BTreeMap`, this also replaces the key, which may own shared memory.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.search(&key) {
-            Ok(at) => self.0.get_mut(at).map(|(_, known)| std::mem::replace(known, value)),
+            Ok(at) => self.0.get_mut(at).map(|entry| std::mem::replace(entry, (key, value)).1),
             Err(at) => {
                 self.0.insert(at, (key, value));
                 None
@@ -94,20 +95,16 @@ impl<T> Default for Multiset<T> {
 }
 
 impl<T: Copy + Ord> Multiset<T> {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.0.is_empty()
-    }
-
     pub(crate) fn contains(&self, value: T) -> bool {
         self.0.get(&value).is_some()
     }
 
-    /// Each value once.
-    pub(crate) fn values(&self) -> impl Iterator<Item = T> {
-        self.0.iter().map(|(value, _)| *value)
+    /// Each value once, with its count.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (T, u32)> {
+        self.0.iter().map(|(value, count)| (*value, *count))
     }
 
-    /// The values from `first` on, each with its count.
+    /// Like [`Multiset::counts`], without the values below `first`.
     pub(crate) fn counts_from(&self, first: T) -> impl Iterator<Item = (T, u32)> {
         self.0.iter_from(Bound::Included(&first)).map(|(value, count)| (*value, *count))
     }
@@ -159,10 +156,10 @@ mod tests {
         let mut set = Multiset::default();
         [3, 1, 2, 3, 2, 3].into_iter().for_each(|value| set.add(value));
         [3, 1, 9].into_iter().for_each(|value| set.remove(value));
-        assert_eq!(Vec::from_iter(set.counts_from(0)), [(2, 2), (3, 2)]);
+        assert_eq!(Vec::from_iter(set.counts()), [(2, 2), (3, 2)]);
         assert_eq!(Vec::from_iter(set.counts_from(3)), [(3, 2)]);
         assert!(set.contains(2) && !set.contains(1));
         [2, 2, 3, 3].into_iter().for_each(|value| set.remove(value));
-        assert!(set.is_empty());
+        assert_eq!(set.counts().next(), None);
     }
 }

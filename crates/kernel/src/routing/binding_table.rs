@@ -77,9 +77,11 @@ impl BindingTable {
     }
 
     /// All bindings with this destination and key.
-    pub(super) fn alike<'a>(&'a self, destination: Destination, key: &[u8]) -> impl Iterator<Item = &'a Arc<Binding>> {
+    pub(super) fn alike(&self, destination: Destination, key: &[u8]) -> impl Iterator<Item = &Arc<Binding>> + use<'_> {
+        // Find the end by its position. Comparing the key of each of thousands of bindings would be slow for long keys.
+        let end = self.bindings.get(self.position(destination, key, u64::MAX));
         let from = self.bindings.iter_from(self.position(destination, key, 0));
-        from.take_while(move |known| (known.destination, &*known.key) == (destination, key))
+        from.take_while(move |known| end.is_none_or(|end| !Arc::ptr_eq(known, end)))
     }
 
     pub(super) fn find(
@@ -133,7 +135,8 @@ impl BindingTable {
 
     /// Removes a binding, which must exist.
     pub(super) fn remove(&mut self, binding: &Arc<Binding>) {
-        self.bindings.remove(self.position(binding.destination, &binding.key, binding.number));
+        let removed = self.bindings.remove(self.position(binding.destination, &binding.key, binding.number));
+        debug_assert!(Arc::ptr_eq(&removed, binding), "bindings with one destination and key have distinct numbers");
         self.count -= 1;
         let destination = binding.target();
         match &mut self.table {

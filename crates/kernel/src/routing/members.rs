@@ -21,7 +21,7 @@ pub(super) enum Members {
     None,
     /// One binding to this queue.
     One(PartitionId),
-    /// Never empty.
+    /// Any other set.
     Many(Multiset<Destination>),
 }
 
@@ -34,7 +34,7 @@ impl Members {
         match self {
             Members::None => {}
             Members::One(queue) => take(Destination::Queue(*queue)),
-            Members::Many(many) => many.values().for_each(take),
+            Members::Many(many) => many.counts().for_each(|(destination, _)| take(destination)),
         }
     }
 
@@ -59,8 +59,13 @@ impl Members {
             Members::None | Members::One(_) => {}
             Members::Many(many) => {
                 many.remove(destination);
-                if many.is_empty() {
-                    *self = Members::None;
+                let mut counts = many.counts();
+                let first_two = (counts.next(), counts.next());
+                drop(counts);
+                match first_two {
+                    (None, _) => *self = Members::None,
+                    (Some((Destination::Queue(queue), 1)), None) => *self = Members::One(queue),
+                    _ => {}
                 }
             }
         }

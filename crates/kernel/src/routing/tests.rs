@@ -283,7 +283,7 @@ proptest! {
             router.unbind(topic(made.source), made.destination, &Arc::from(made.key.as_bytes()), &made.arguments());
         }
         prop_assert!(router.topics.values().all(|binding_table| binding_table.table_is_empty()));
-        prop_assert!(router.into.is_empty());
+        prop_assert!(router.into.counts().next().is_none());
     }
 
     #[test]

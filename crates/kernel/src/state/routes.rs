@@ -220,7 +220,7 @@ impl Routes {
         let mut at = 0;
         while let Some(destination) = next {
             for (source, count) in self.router.sources(destination).filter(|(source, _)| goes_with_last(source)) {
-                // Each destination is visited once, so a source reaches the number of its bindings at most once.
+                // Each binding is counted once, so a source is added at most once, even in a cycle.
                 let lost_count = lost_counts.entry(source).or_default();
                 *lost_count += count;
                 if *lost_count == self.router.bindings_from(source) && gone != Destination::Topic(source) {

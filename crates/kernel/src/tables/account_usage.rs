@@ -25,7 +25,7 @@ use std::ops::Bound;
 /// A checkpoint loads in this order, so no account precedes its key-value pair.
 pub const ACCOUNT_USAGE: u8 = 192;
 
-/// One entry in a chunk that may be half empty, and the allocation of its key.
+/// One entry of a [`SortedMap`], which may take twice its size, and the allocation of its key.
 const ENTRY_BYTES: usize = 128;
 
 /// Whether a holding is a key-value pair, or memory that a restart frees.
