@@ -250,7 +250,6 @@ impl Coordinator for Registry {
     fn properties(&self) -> Properties {
         Properties {
             checks_capacity: true,
-            has_independent_pairs: true,
             original_of: Some(crate::copies::original_of),
             filter_of: Some(crate::filter::Filter::compile),
             ..Properties::default()

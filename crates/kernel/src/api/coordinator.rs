@@ -340,8 +340,9 @@ pub struct Properties {
     /// Clients' ordinary traffic rewrites the definitions, as a reconnect does with a session. A failback then keeps
     /// only the new definitions as orphans, and not the changed ones.
     pub rewrites_definitions: bool,
-    /// [`StateStore::apply`] never changes what [`StateStore::get`] returns for another key. A base checkpoint can then
-    /// take the pairs in slices between other commands, instead of holding the shard until it has copied all of them.
+    /// The store is a plain map of the applied pairs: [`StateStore::apply`] changes only its own key, a snapshot has no
+    /// other keys, and [`StateStore::forget_topic`] removes nothing. A base checkpoint then reads the pairs with
+    /// [`StateStore::get`], in slices between other commands, instead of holding the shard for a whole snapshot.
     pub has_independent_pairs: bool,
     /// The timer gets the queues' time, which never jumps, because the queues have written the deadlines.
     pub uses_queue_clock: bool,

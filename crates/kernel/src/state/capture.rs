@@ -10,9 +10,9 @@
 //! Topics and hosted topics are few, so the cut takes them immediately, by reference. Routing state may be large, but
 //! its snapshot is O(1) and is encoded in slices.
 //!
-//! A base also takes key-value pairs in slices, if their store declares that its pairs are independent. Any other store
-//! may change a pair together with another one, when that pair could no longer be saved. The cut takes such a store
-//! whole, and so it does with the changed pairs of a delta, which the memory tail bounds.
+//! A base also takes all accounts in slices, and the key-value pairs of each store that declares its pairs independent.
+//! In any other store, a change of one key can change another key, whose old value would then be lost. The cut
+//! therefore copies such a store at once. A delta copies its changed pairs at once too; the memory tail bounds those.
 
 use crate::api::account::Account;
 use crate::api::coordinator::{KvPair, StateStore};
@@ -30,6 +30,9 @@ use model::planted::{Bug, planted};
 use model::{Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
+
+/// A slice ends after this many bytes of key-value pairs, because one pair can hold a whole message.
+const PAIR_BYTES_A_SLICE: usize = 1024 * 1024;
 
 /// The objects changed since the last cut, and the running capture.
 #[derive(Debug, Default)]
@@ -226,7 +229,7 @@ impl State {
     /// Encodes up to `objects_max` more objects. Returns the capture once it is complete.
     pub(crate) fn continue_capture(&mut self, objects_max: usize) -> Option<ObjectBuffer> {
         let generation = self.changes.generation;
-        let mut left = objects_max - self.capture_pairs(objects_max);
+        let mut left = self.capture_pairs(objects_max)?;
         let capture = self.changes.capture.as_mut()?;
         while left > 0
             && let Some(topic) = capture.topics.pop()
@@ -276,11 +279,8 @@ impl State {
             };
             let Some(id) = id else {
                 debug_assert!(
-                    capture.topics.is_empty()
-                        && capture.hosted.is_empty()
-                        && capture.routes.is_none()
-                        && capture.pairs.is_none(),
-                    "a capture ends only once it has encoded all topics, routes and pairs"
+                    capture.topics.is_empty() && capture.hosted.is_empty() && capture.routes.is_none(),
+                    "a capture ends only once it has encoded all topics and routes"
                 );
                 return self.changes.capture.take().map(|capture| capture.out);
             };
@@ -297,39 +297,44 @@ impl State {
     /// Called before a key-value pair or its account changes, with the store and the key of the entry.
     pub(super) fn before_pair_change(&mut self, which: u8, key: &[u8]) {
         let Some(mut capture) = self.changes.capture.take_if(|capture| capture.pairs.is_some()) else { return };
-        let name = if which == ACCOUNT_USAGE { Bytes::copy_from_slice(key) } else { AccountUsage::key(which, key) };
+        let account_key =
+            if which == ACCOUNT_USAGE { Bytes::copy_from_slice(key) } else { AccountUsage::key(which, key) };
         if let Some(walk) = &mut capture.pairs
-            && let Some((&which, key)) = name.split_first()
-            && has_accounts(which)
-            && name > walk.last
-            && walk.changed.insert(name.clone())
+            && let Some((&store, pair_key)) = account_key.split_first()
+            && has_accounts(store)
+            && account_key > walk.last
+            && walk.changed.insert(account_key.clone())
         {
-            let account = self.account_usage().and_then(|usage| usage.account_of(which, Life::Durable, key));
-            self.write_pair(&mut capture.out, which, key, account);
+            let account = self.account_usage().and_then(|usage| usage.account_of(store, Life::Durable, pair_key));
+            self.write_pair(&mut capture.out, store, pair_key, account);
         }
         self.changes.capture = Some(capture);
     }
 
-    /// Visits up to `pairs_max` more pairs of a base. Returns the count, which is below `pairs_max` only at the end.
-    pub(super) fn capture_pairs(&mut self, pairs_max: usize) -> usize {
-        let Some(mut capture) = self.changes.capture.take_if(|capture| capture.pairs.is_some()) else { return 0 };
-        let mut count = 0;
+    /// Visits up to `pairs_max` more pairs of a base. Returns the rest of that number, or `None` if pairs remain.
+    fn capture_pairs(&mut self, pairs_max: usize) -> Option<usize> {
+        let mut capture = self.changes.capture.take()?;
+        let mut left = Some(pairs_max);
         if let Some((walk, usage)) = capture.pairs.as_mut().zip(self.account_usage()) {
             let last = walk.last.clone();
             let (first_store, after) = last.split_first().map_or((0, None), |(which, key)| (*which, Some(key)));
-            for (which, key, account) in usage.pairs_after(first_store, after).take(pairs_max) {
+            let end_bytes = capture.out.bytes() + PAIR_BYTES_A_SLICE;
+            for (which, key, account) in usage.pairs_after(first_store, after) {
+                left = left.filter(|_| capture.out.bytes() < end_bytes).and_then(|left| left.checked_sub(1));
+                if left.is_none() {
+                    break;
+                }
                 walk.last = AccountUsage::key(which, key);
                 if !walk.changed.remove(&walk.last) {
                     self.write_pair(&mut capture.out, which, key, account);
                 }
-                count += 1;
             }
         }
-        if count < pairs_max {
+        if left.is_some() {
             capture.pairs = None;
         }
         self.changes.capture = Some(capture);
-        count
+        left
     }
 
     /// Encodes a pair's account, and the pair itself unless the cut has taken its whole store.
@@ -344,7 +349,7 @@ impl State {
         }
     }
 
-    fn has_independent_pairs(&self, which: u8) -> bool {
+    pub(super) fn has_independent_pairs(&self, which: u8) -> bool {
         has_accounts(which) && self.stores.get(&which).is_some_and(|hosted| hosted.properties.has_independent_pairs)
     }
 
@@ -373,7 +378,7 @@ mod tests {
     const INDEPENDENT: u8 = 1;
     const DEPENDENT: u8 = 2;
 
-    /// A key is one byte, and the deletion of the topic with that first byte removes the pair.
+    /// A key is one byte. Deleting the topic with that first byte removes the pair from the dependent store.
     struct Pairs<const WHICH: u8>;
 
     impl<const WHICH: u8> Row for Pairs<WHICH> {
@@ -390,7 +395,7 @@ mod tests {
         }
 
         fn keys_of_topic(topic: TopicId) -> Option<RangeInclusive<Bytes>> {
-            Some(vec![topic.0[0]].into()..=vec![topic.0[0]].into())
+            (WHICH == DEPENDENT).then(|| vec![topic.0[0]].into()..=vec![topic.0[0]].into())
         }
     }
 
@@ -451,13 +456,17 @@ mod tests {
 
     #[test]
     fn the_cut_of_a_base_encodes_no_independent_pair_and_each_slice_only_its_share() {
-        let mut state = state();
-        (0..100).for_each(|key| state.apply(Lsn(1), &put(INDEPENDENT, &[key], Some(Bytes::new()))));
-        state.begin_capture(true);
-        for slice_count in 0..5 {
-            let objects = stored(&state.changes.capture.as_ref().unwrap().out);
-            assert_eq!(objects.iter().filter(|(key, _)| key.kind == object::PAIR).count(), 10 * slice_count);
-            assert!(state.continue_capture(10).is_none());
+        for (value_bytes, pairs_a_slice) in [(0, 4), (PAIR_BYTES_A_SLICE / 2, 2)] {
+            let mut state = state();
+            let value = Bytes::from(vec![0; value_bytes]);
+            (0..13).for_each(|key| state.apply(Lsn(1), &put(INDEPENDENT, &[key], Some(value.clone()))));
+            state.begin_capture(true);
+            for slice_count in 0..3 {
+                let objects = stored(&state.changes.capture.as_ref().unwrap().out);
+                let pair_count = objects.iter().filter(|(key, _)| key.kind == object::PAIR).count();
+                assert_eq!(pair_count, pairs_a_slice * slice_count);
+                assert!(state.continue_capture(4).is_none());
+            }
         }
     }
 }

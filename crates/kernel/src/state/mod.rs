@@ -51,6 +51,7 @@ use crate::tables::histories::{ANCESTRIES, Ancestries};
 use crate::tables::kept::{self, KEPT_TRIMS};
 use crate::tables::lineages::{self, LINEAGES};
 use crate::tables::partition_moves::{INCOMING, OUTGOING, OWNERSHIPS};
+use bytes::Bytes;
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -285,8 +286,6 @@ impl State {
                     }
                     self.join(gone.namespace, &gone.name);
                 }
-                // A store names the forgotten pairs only afterwards, which is too late for a running capture.
-                self.capture_pairs(usize::MAX);
                 let mut forgotten = Vec::new();
                 for (which, hosted) in &mut self.stores {
                     for key in hosted.store_mut().forget_topic(*topic) {
@@ -296,7 +295,7 @@ impl State {
                     }
                 }
                 for (which, pair) in &forgotten {
-                    self.count_pair(*which, pair);
+                    self.forget_account(*which, &pair.key);
                     self.mark_pair(*which, pair);
                 }
             }
@@ -415,6 +414,14 @@ impl State {
         } else if account_usage.remove(which, Life::Durable, key).is_some() {
             self.changes.pair(ACCOUNT_USAGE, &AccountUsage::key(which, key));
         }
+    }
+
+    /// Removes the account of a pair that [`StateStore::forget_topic`] has removed. A running capture has taken such a
+    /// store at its cut, but may still need the account.
+    fn forget_account(&mut self, which: u8, key: &Bytes) {
+        debug_assert!(!self.has_independent_pairs(which), "a running capture would miss a pair of store {which}");
+        self.before_pair_change(which, key);
+        self.count_pair(which, &KvPair { key: key.clone(), value: None });
     }
 
     /// Applies a routing change. Volatile changes have no entry and call this directly.
@@ -626,10 +633,8 @@ impl State {
         for which in [COPY_POSITIONS, COPY_HISTORIES] {
             let Some(positions) = self.stores.get_mut(&which) else { continue };
             for key in positions.store_mut().forget_topic(topic) {
-                // A running capture has taken these tables at its cut, but may still need the pair's account.
-                self.before_pair_change(which, &key);
                 self.changes.pair(which, &key);
-                self.count_pair(which, &KvPair { key, value: None });
+                self.forget_account(which, &key);
             }
         }
     }

@@ -88,7 +88,7 @@ impl AccountUsage {
         self.get(which, life, key)?.account.as_ref()
     }
 
-    /// The coordinator, the key and the account of each key-value pair behind the pair `after` of `which`, in order.
+    /// The coordinator, the key and the account of each pair that follows the pair `after` of `which`, in order.
     /// `None` begins with the first pair of `which`.
     pub(crate) fn pairs_after<'a>(
         &'a self,
@@ -97,8 +97,8 @@ impl AccountUsage {
     ) -> impl Iterator<Item = (u8, &'a [u8], Option<&'a Account>)> {
         self.books.range(which..).flat_map(move |(of, book)| {
             let from = after.filter(|_| *of == which).map_or(Bound::Unbounded, Bound::Excluded);
-            let holdings = book.by_life[Life::Durable as usize].iter_from(from);
-            holdings.map(|(key, holding)| (*of, &**key, holding.account.as_ref()))
+            let pairs = book.by_life[Life::Durable as usize].iter_from(from);
+            pairs.map(|(key, holding)| (*of, &**key, holding.account.as_ref()))
         })
     }
 

@@ -51,7 +51,7 @@ pub(crate) fn open(
     now: Now,
 ) -> Result<Journal, OpenError> {
     check_reach(&config, &loaded, &wal)?;
-    let Loaded { checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
+    let Loaded { mut checkpoints, segments: indexes, mut closed, leftovers, mut segment_next, inheritance: _ } = loaded;
 
     let originals: std::sync::Arc<[_]> =
         coordinators.iter().filter_map(|coordinator| coordinator.properties().original_of).collect();
@@ -77,6 +77,8 @@ pub(crate) fn open(
         }
         state.load(object).map_err(|error| error.named(&name))?;
     }
+    // Free the files before the replay lets the state grow.
+    checkpoints.objects = ChainObjects::default();
     state.join_queues();
     state.applied = checkpoints.lsn;
     let mut segments = attach_runs(config.shard, &mut state, indexes, &compacted)?;

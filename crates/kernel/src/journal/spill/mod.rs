@@ -108,7 +108,7 @@ struct Job {
     stage: Stage,
     requested: bool,
     is_base: bool,
-    /// The partitions whose batches are not captured yet. The last one is next, from the offset `from` on.
+    /// A stack of the partitions whose batches are still to be captured. The top one resumes at the offset `from`.
     partitions: Vec<PartitionId>,
     from: Offset,
     chunks: Vec<PartitionChunk>,
@@ -278,7 +278,8 @@ impl Journal {
         // The previous spill has emptied all tails up to its cut, so only a partition that has changed since can have a
         // batch. Visiting a million idle queues would take longer than the rest of the spill.
         let mut partitions = self.state.changes.partitions().to_vec();
-        partitions.sort_unstable_by_key(|id| Reverse(*id));
+        // A wide fan-out lists the most partitions, and does so in ascending runs, which only the stable sort merges.
+        partitions.sort_by_key(|id| Reverse(*id));
         partitions.dedup();
         debug_assert!(self.state.partitions.iter().all(|partition| {
             partition.tail.is_empty()

@@ -3,8 +3,8 @@
 //!
 //! Owns: how deltas apply to their base. Must not know: which files form the chain, or what an object means.
 //!
-//! The files stay compressed, and each pass merges them again. Decoded objects would take twenty times the size of the
-//! files, and allocating them takes longer than all passes of a start together.
+//! The files stay compressed, and each pass merges them again. Small objects, such as those of MQTT sessions, would
+//! take twenty times the size of the files once decoded, and allocating them takes longer than all passes of a start.
 //!
 //! Invariant: every file has been read to its end without an error, so no later pass can fail.
 

@@ -101,6 +101,7 @@ fn encode_sorted<'a>(state: &CheckpointState, objects: impl Iterator<Item = Obje
 pub struct ObjectBuffer {
     parts: Vec<Vec<u8>>,
     count: usize,
+    bytes: usize,
 }
 
 impl ObjectBuffer {
@@ -118,6 +119,12 @@ impl ObjectBuffer {
         }
         put_object(self.parts.last_mut().expect("a part was just added"), (key.kind, &key.key, value));
         self.count += 1;
+        self.bytes += bytes;
+    }
+
+    /// An upper bound of the encoded objects' size.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Like [`encode`]. A base leaves the deletions out, because it has no earlier objects.
@@ -284,7 +291,7 @@ pub fn decode(
     Ok(state)
 }
 
-/// Reads the objects of a checkpoint in order. It holds one decompressed block, and allocates nothing for an object.
+/// Reads the objects of a checkpoint in order. It holds one decompressed block, or the blocks of one large object.
 pub struct Cursor<'a> {
     name: BlobName,
     /// The file without its trailer.
@@ -293,7 +300,7 @@ pub struct Cursor<'a> {
     /// The position of the latest block in the file.
     block: Range<usize>,
     block_count: u32,
-    /// The latest block, behind the start of an object that began in earlier blocks.
+    /// The unread rest of the earlier blocks, followed by the latest block.
     inflated: Vec<u8>,
     /// The current object ends at this position of `inflated`.
     read_bytes: usize,
@@ -328,7 +335,7 @@ impl<'a> Cursor<'a> {
         Ok((state, cursor))
     }
 
-    /// Moves to the next object. Returns false behind the last one, once the trailer has confirmed the counts.
+    /// Moves to the next object. Returns false after the last one, once the trailer has confirmed the counts.
     ///
     /// # Errors
     /// `Damaged`, with the position of the block. The earlier objects are valid.
@@ -614,7 +621,7 @@ struct Malformed;
 
 /// An object's kind, key and value.
 type ObjectFields<'a> = (u8, &'a [u8], Option<&'a [u8]>);
-/// An object, and the bytes behind it.
+/// An object, and the bytes that follow it.
 type ObjectRead<'a> = (ObjectFields<'a>, &'a [u8]);
 
 /// Returns `None` if the object is incomplete.
