@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The smallest credit that a consumer gets.
 const CAPACITY_BYTES_MIN: u64 = 16 * 1024;
+/// No consumer has this id, because the ids of a connection begin at 1.
+pub const UNUSED_ID: ConsumerId = ConsumerId(0);
 
 #[derive(Debug)]
 struct Consumer {

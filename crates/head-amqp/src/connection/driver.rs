@@ -90,6 +90,9 @@ impl contract::Session for Connection {
     }
 
     fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
+        if self.release_deadline_us.is_some_and(|deadline_us| deadline_us <= now.mono_us) {
+            self.finish_release(now);
+        }
         self.session.handle_timeout(now);
         self.serve(now, Some(catalog));
     }
@@ -138,7 +141,7 @@ impl contract::Session for Connection {
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        self.session.poll_timeout()
+        self.session.poll_timeout().into_iter().chain(self.release_deadline_us).min()
     }
 
     fn poll_close(&self) -> Option<Close> {

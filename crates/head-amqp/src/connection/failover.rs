@@ -111,6 +111,10 @@ impl Connection {
             {
                 return self.answer(now, catalog, in_flight.asked, reply);
             }
+            // A shard releases the resources of every connection that it has lost.
+            PendingReply::ChannelReleased { .. } | PendingReply::ConnectionReleased => {
+                return self.answer(now, catalog, in_flight.asked, reply);
+            }
             PendingReply::Method { channel, is_nowait, .. } => !is_nowait && self.session.is_waiting(*channel),
             PendingReply::Consume { channel, method, .. } => !method.nowait && self.session.is_waiting(*channel),
             PendingReply::Read { .. } => self.session.is_running(),

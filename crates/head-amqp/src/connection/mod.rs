@@ -60,6 +60,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+/// The longest wait of `connection.close-ok` for the home shard. A stalled disk must not keep clients from leaving.
+const RELEASE_TIMEOUT_MS: u64 = 5_000;
+
 /// The context of a command in flight, needed to handle its reply.
 #[derive(Debug)]
 enum PendingReply {
@@ -83,6 +86,14 @@ enum PendingReply {
     /// A running consumer starts again at the next owner of the home shard.
     Resume(ConsumerId),
     Cancel(ConsumerId),
+    /// The home shard has released the consumers and deliveries of a closing channel.
+    ChannelReleased {
+        channel: ChannelKey,
+        /// The connection's `settle_count` at the time of the request. `None` in the second and last round.
+        settle_count: Option<u64>,
+    },
+    /// The home shard has released all resources of this closing connection.
+    ConnectionReleased,
     /// A trace message of this many bytes.
     Trace(usize),
     Publish {
@@ -166,6 +177,10 @@ pub struct Connection {
     /// departed connection.
     open_publishes: usize,
     is_leaving: bool,
+    /// When `connection.close-ok` leaves even without the home shard's reply.
+    release_deadline_us: Option<u64>,
+    /// The `Settle` commands sent so far. They have no reply.
+    settle_count: u64,
     /// Scratch buffer for the properties of deliveries.
     properties: BytesMut,
     driver_requests: VecDeque<DriverRequest>,
@@ -205,6 +220,8 @@ impl Connection {
             open_topic: None,
             open_publishes: 0,
             is_leaving: false,
+            release_deadline_us: None,
+            settle_count: 0,
             logs: Logs::default(),
             failover: Failover::default(),
             properties: BytesMut::new(),
@@ -288,6 +305,7 @@ impl Connection {
                     true => self.consumers.remove_everyone(),
                     false => self.consumers.remove_all(channel),
                 };
+                let had_consumers = !gone.is_empty();
                 for consumer in gone {
                     if !self.forget_log(consumer) {
                         self.ask(Command::Cancel { consumer, is_listening: false }, PendingReply::Nothing);
@@ -298,7 +316,13 @@ impl Connection {
                     self.delete_reply_queue(&queue);
                 }
                 self.publishers.remove(&channel);
-                self.session.handle_channel_released(channel);
+                // The broker's own close does not wait, because a crossing close of the client would hide its error.
+                if (had_consumers || self.settle_count > 0) && self.session.owes_channel_close_ok(channel) {
+                    let settle_count = Some(self.settle_count);
+                    self.await_release(PendingReply::ChannelReleased { channel, settle_count });
+                } else {
+                    self.session.handle_channel_released(channel);
+                }
             }
             Request::ConnectionGone => {
                 self.is_leaving = true;
@@ -313,8 +337,29 @@ impl Connection {
         if self.is_leaving && self.open_publishes == 0 {
             self.is_leaving = false;
             self.tell(Command::Gone);
-            self.session.handle_released(now);
+            // The broker's own close does not wait, because its cause may be that the home shard does not answer.
+            if self.session.owes_close_ok() {
+                self.release_deadline_us = Some(now.mono_us_after_ms(RELEASE_TIMEOUT_MS));
+                self.await_release(PendingReply::ConnectionReleased);
+            } else {
+                self.session.handle_released(now);
+            }
         }
+    }
+
+    /// Confirms the client's `connection.close`. A second call does nothing.
+    fn finish_release(&mut self, now: Now) {
+        self.release_deadline_us = None;
+        self.session.handle_released(now);
+    }
+
+    /// Gets a reply once the home shard has executed the commands that release resources, which have no reply.
+    ///
+    /// Sending those commands is not enough. The client's next request may use another connection, and overtake them in
+    /// the shard's mailbox or through another node. It would find an exclusive queue locked, or a message still leased.
+    /// Cancelling a consumer that never existed changes nothing, needs no permission, and keeps the connection's order.
+    fn await_release(&mut self, asked: PendingReply) {
+        self.ask(Command::Cancel { consumer: consumers::UNUSED_ID, is_listening: false }, asked);
     }
 
     /// Sends a command that expects a reply.
@@ -574,6 +619,7 @@ impl Connection {
         self.take_back(&mut leases);
         leases.retain(|lease| *lease != LOST_LEASE);
         if !leases.is_empty() {
+            self.settle_count += 1;
             self.tell(Command::Settle(Settle { leases, how }));
         }
     }
@@ -668,6 +714,12 @@ impl Connection {
                     self.session.handle_cancelled(now, channel, consumer);
                 }
             }
+            // Deliveries that were in flight arrive before the first reply, and their requeue needs a second round.
+            PendingReply::ChannelReleased { channel, settle_count: Some(count) } if count != self.settle_count => {
+                self.await_release(PendingReply::ChannelReleased { channel, settle_count: None });
+            }
+            PendingReply::ChannelReleased { channel, .. } => self.session.handle_channel_released(channel),
+            PendingReply::ConnectionReleased => self.finish_release(now),
             PendingReply::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
             PendingReply::Read { consumer, at } => self.was_read(now, consumer, at, reply),
             PendingReply::Log(request_id, topic) => match reply {

@@ -237,6 +237,10 @@ impl Channel {
         self.state == State::Closing
     }
 
+    pub fn owes_close_ok(&self) -> bool {
+        self.state == State::Releasing(None)
+    }
+
     /// Bytes queued behind the pending synchronous method.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes

@@ -1044,6 +1044,17 @@ impl Session {
         matches!(self.state, State::Releasing(_))
     }
 
+    /// True while the client waits for the answer to its own `connection.close`.
+    pub fn owes_close_ok(&self) -> bool {
+        matches!(self.state, State::Releasing(None))
+    }
+
+    /// True while the client waits for the answer to its own `channel.close`.
+    pub fn owes_channel_close_ok(&self, channel: ChannelKey) -> bool {
+        let found = self.channels.get(&channel.number).filter(|found| found.key() == channel);
+        self.is_running() && found.is_some_and(Channel::owes_close_ok)
+    }
+
     /// Waits for the client to disconnect after the final close or close-ok.
     fn wait_for_end(&mut self, now: Now) {
         let wait_s = if self.heartbeat_s == 0 { CLOSING_S } else { self.heartbeat_s.min(CLOSING_S) };

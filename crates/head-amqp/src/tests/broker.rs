@@ -473,7 +473,113 @@ fn publish_and_close(broker: &mut Broker, command_count: usize) {
         }
     }
     assert!(matches!(connection.poll_command(), Some(Submission { command: Command::Gone, .. })));
-    assert!(connection.poll_output(broker.kernel.now).is_some());
+    assert_eq!(broker.run(), ["< a 0 connection.close-ok"]);
+}
+
+/// Client `a` with an exclusive queue, an exclusive consumer and an unacknowledged delivery on channel 1.
+fn with_exclusive_resources(mut broker: Broker) -> Broker {
+    broker.send("a 1 queue.declare queue=mine exclusive=true");
+    broker.send("a 1 queue.declare queue=q durable=true");
+    broker.send("a 1 basic.consume queue=q exclusive=true");
+    broker.kernel.produce("q k one");
+    assert!(broker.run()[0].contains("basic.deliver"));
+    broker
+}
+
+/// A command of another connection can overtake a command that has only been sent: it may come through another node,
+/// and a shard lets users take turns. An application that closed and connected again then found its own queue locked.
+#[test]
+fn a_close_is_confirmed_only_after_the_shard_has_released_the_resources() {
+    for (close, confirmation, reuse, answer) in [
+        ("0 connection.close reply_code=200", "0 connection.close-ok", "queue.declare queue=mine", "queue.declare-ok"),
+        ("0 connection.close reply_code=200", "0 connection.close-ok", "basic.get queue=q", "basic.get-ok"),
+        ("1 channel.close reply_code=200", "1 channel.close-ok", "basic.consume queue=q", "basic.consume-ok"),
+        ("1 channel.close reply_code=200", "1 channel.close-ok", "basic.get queue=q", "basic.get-ok"),
+    ] {
+        let mut broker = with_exclusive_resources(Broker::new());
+        broker.unanswered = Some(Vec::new());
+        assert_eq!(broker.send(&format!("a {close}")), [""; 0], "{close}");
+        broker.unanswered.take().into_iter().flatten().for_each(|submission| broker.kernel.submit(submission));
+        let heard = broker.run();
+        assert!(matches!(&heard[..], [line] if line.starts_with(&format!("< a {confirmation}"))), "{heard:?}");
+        let heard = broker.send(&format!("b 1 {reuse}"));
+        assert!(heard[0].contains(answer), "{heard:?}");
+    }
+}
+
+#[test]
+fn a_channels_close_ok_follows_the_requeue_of_a_delivery_in_flight() {
+    let mut broker = Broker::new();
+    broker.send("a 1 queue.declare queue=q");
+    broker.send("a 1 basic.consume queue=q");
+    broker.kernel.produce("q k one");
+    broker.unanswered = Some(Vec::new());
+    // The head reads the close first, and gets the delivery afterwards.
+    assert_eq!(broker.send("a 1 channel.close reply_code=200"), [""; 0]);
+    let mut commands = broker.unanswered.replace(Vec::new()).expect("commands");
+    let requeue = commands.pop().filter(|last| matches!(last.command, Command::Settle(_))).expect("the requeue");
+    commands.into_iter().for_each(|submission| broker.kernel.submit(submission));
+    assert_eq!(broker.run(), [""; 0]);
+    broker.kernel.submit(requeue);
+    broker.unanswered.take().into_iter().flatten().for_each(|submission| broker.kernel.submit(submission));
+    assert_eq!(broker.run(), ["< a 1 channel.close-ok"]);
+}
+
+#[test]
+fn a_channels_close_ok_follows_an_earlier_reject() {
+    let mut broker = Broker::new();
+    broker.send("a 1 queue.declare queue=q");
+    broker.kernel.produce("q k one");
+    broker.send("a 1 basic.get queue=q");
+    broker.unanswered = Some(Vec::new());
+    broker.send("a 1 basic.reject delivery_tag=1 requeue=true");
+    assert_eq!(broker.send("a 1 channel.close reply_code=200"), [""; 0]);
+}
+
+#[test]
+fn an_error_closes_a_channel_without_the_shard() {
+    let mut broker = with_exclusive_resources(Broker::new());
+    broker.unanswered = Some(Vec::new());
+    assert!(broker.send("a 1 basic.ack delivery_tag=7")[0].starts_with("< a 1 channel.close reply_code=406"));
+}
+
+#[test]
+fn a_stalled_shard_delays_a_connections_close_ok_for_five_seconds() {
+    let mut broker = with_exclusive_resources(Broker::new());
+    broker.unanswered = Some(Vec::new());
+    assert_eq!(broker.send("a 0 connection.close reply_code=200"), [""; 0]);
+    broker.kernel.wait(5_000);
+    let connection = &mut broker.clients.get_mut("a").expect("a client").connection;
+    assert_eq!(connection.poll_timeout(), Some(broker.kernel.now.mono_us));
+    connection.handle_timeout(broker.kernel.now, &broker.kernel.shards.catalog);
+    assert!(connection.poll_timeout() > Some(broker.kernel.now.mono_us));
+    assert_eq!(broker.run(), ["< a 0 connection.close-ok"]);
+    broker.unanswered.take().into_iter().flatten().for_each(|submission| broker.kernel.submit(submission));
+    assert_eq!(broker.run(), [""; 0]);
+}
+
+#[test]
+fn a_channel_without_consumers_and_deliveries_closes_without_the_shard() {
+    let mut broker = with_exclusive_resources(Broker::new());
+    broker.send("a 2 queue.declare queue=q passive=true");
+    broker.unanswered = Some(Vec::new());
+    assert_eq!(broker.send("a 2 channel.close reply_code=200"), ["< a 2 channel.close-ok"]);
+}
+
+#[test]
+fn a_close_completes_if_the_shard_loses_its_owner_meanwhile() {
+    for (close, confirmation) in [
+        ("a 0 connection.close reply_code=200", "< a 0 connection.close-ok"),
+        ("a 1 channel.close reply_code=200", "< a 1 channel.close-ok"),
+    ] {
+        let mut broker = Broker::in_cluster();
+        broker.send("a 1 queue.declare queue=q durable=true");
+        broker.send("a 1 basic.consume queue=q");
+        broker.unanswered = Some(Vec::new());
+        assert_eq!(broker.send(close), [""; 0]);
+        broker.lose_owner();
+        assert_eq!(broker.run(), [confirmation]);
+    }
 }
 
 #[test]
