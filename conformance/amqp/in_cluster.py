@@ -68,6 +68,35 @@ def killed_owner(shared):
         equal([next(deliveries)[2] for _ in range(2)], [b"held", b"after"], "the deliveries after the late ack")
 
 
+def close_and_reuse(shared):
+    """After a close-ok, a client of another node finds the delivery requeued and the exclusive queue deleted.
+
+    The closing client's node must forward the release, while the other client talks to the owner and can overtake it.
+    """
+    with shared.fresh() as broker:
+        owner = cluster.owners(broker.nodes[0])[0]
+
+        def connect(node):
+            host, port = node.served_at("amqp").rsplit(":", 1)
+            return pika.BlockingConnection(pika.ConnectionParameters(host, int(port)))
+
+        with connect(broker.nodes[owner]) as staying:
+            channel = staying.channel()
+            channel.queue_declare("work")
+            for _ in range(100):
+                channel.basic_publish("", "work", b"task")
+                channel.queue_declare("work", passive=True)
+                with connect(broker.nodes[owner - 1]) as leaving:
+                    with leaving.channel() as holder:
+                        holder.queue_declare("lock", exclusive=True)
+                        equal(holder.basic_get("work")[2], b"task", "the first delivery")
+                    equal(channel.basic_get("work", auto_ack=True)[2], b"task", "the delivery after the channel's close")
+                channel.queue_declare("lock", exclusive=True)
+                channel.queue_delete("lock")
+
+
 def cases(shared):
-    runs = {"rolling restart": rolling_restart, "killed owner": killed_owner} if cluster.IS_ON else {}
+    if not cluster.IS_ON:
+        return []
+    runs = {"rolling restart": rolling_restart, "killed owner": killed_owner, "close and reuse": close_and_reuse}
     return [Case(f"amqp/cluster/{name}", "pika", "", "", functools.partial(run, shared), ALONE) for name, run in runs.items()]
