@@ -12,6 +12,11 @@ CONNECTION_FORCED = 320
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
+def connect(node):
+    host, port = node.served_at("amqp").rsplit(":", 1)
+    return pika.BlockingConnection(pika.ConnectionParameters(host, int(port)))
+
+
 def open_channel(broker):
     """A confirming channel on the next node that accepts the connection."""
 
@@ -52,8 +57,7 @@ def killed_owner(shared):
     """A client of another node keeps its channel and its consumer, and may still acknowledge its lost delivery."""
     with shared.fresh() as broker:
         owner = cluster.owners(broker.nodes[0])[0]
-        host, port = broker.nodes[owner - 1].served_at("amqp").rsplit(":", 1)
-        channel = pika.BlockingConnection(pika.ConnectionParameters(host, int(port))).channel()
+        channel = connect(broker.nodes[owner - 1]).channel()
         channel.confirm_delivery()
         channel.queue_declare("kept", durable=True)
         channel.basic_publish("", "kept", b"held", PERSISTENT)
@@ -75,11 +79,6 @@ def close_and_reuse(shared):
     """
     with shared.fresh() as broker:
         owner = cluster.owners(broker.nodes[0])[0]
-
-        def connect(node):
-            host, port = node.served_at("amqp").rsplit(":", 1)
-            return pika.BlockingConnection(pika.ConnectionParameters(host, int(port)))
-
         with connect(broker.nodes[owner]) as staying:
             channel = staying.channel()
             channel.queue_declare("work")

@@ -573,9 +573,8 @@ impl Session {
 
     /// Whether a channel can take more deliveries.
     pub fn has_capacity(&self, channel: ChannelKey) -> bool {
-        let found = self.channels.get(&channel.number).filter(|found| found.key() == channel);
         self.output.bytes() < self.settings.output_bytes_max / 2
-            && found.is_some_and(|channel| channel.unacked_count() < self.settings.unacked_max)
+            && self.channel(channel).is_some_and(|channel| channel.unacked_count() < self.settings.unacked_max)
     }
 
     /// Sends a message to a consumer. Returns false if the consumer is gone; the caller then requeues the message.
@@ -616,7 +615,7 @@ impl Session {
 
     /// Whether a channel awaits an answer.
     pub fn is_waiting(&self, channel: ChannelKey) -> bool {
-        self.channels.get(&channel.number).is_some_and(|found| found.key() == channel && found.is_waiting())
+        self.channel(channel).is_some_and(Channel::is_waiting)
     }
 
     /// Cancels a consumer from the server side, for example after its queue is deleted.
@@ -946,8 +945,13 @@ impl Session {
         }
     }
 
+    /// `None` once the channel is removed, even if a newer channel has its number.
+    fn channel(&self, key: ChannelKey) -> Option<&Channel> {
+        self.channels.get(&key.number).filter(|channel| channel.key() == key)
+    }
+
     fn with_key<T>(&mut self, key: ChannelKey, perform: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
-        let is_it = self.channels.get(&key.number).is_some_and(|channel| channel.key() == key);
+        let is_it = self.channel(key).is_some();
         if is_it && !matches!(self.state, State::Releasing(_)) { self.with_channel(key.number, perform) } else { None }
     }
 
@@ -1051,8 +1055,7 @@ impl Session {
 
     /// True while the client waits for the answer to its own `channel.close`.
     pub fn owes_channel_close_ok(&self, channel: ChannelKey) -> bool {
-        let found = self.channels.get(&channel.number).filter(|found| found.key() == channel);
-        self.is_running() && found.is_some_and(Channel::owes_close_ok)
+        self.is_running() && self.channel(channel).is_some_and(Channel::owes_close_ok)
     }
 
     /// Waits for the client to disconnect after the final close or close-ok.

@@ -194,6 +194,10 @@ impl Broker {
     fn recover(&mut self) {
         self.kernel.shards.restart(self.kernel.now);
         self.kernel.shards.run(self.kernel.now);
+        self.submit_unanswered();
+    }
+
+    fn submit_unanswered(&mut self) {
         self.unanswered.take().into_iter().flatten().for_each(|submission| self.kernel.submit(submission));
     }
 
@@ -477,7 +481,8 @@ fn publish_and_close(broker: &mut Broker, command_count: usize) {
 }
 
 /// Client `a` with an exclusive queue, an exclusive consumer and an unacknowledged delivery on channel 1.
-fn with_exclusive_resources(mut broker: Broker) -> Broker {
+fn with_exclusive_resources() -> Broker {
+    let mut broker = Broker::new();
     broker.send("a 1 queue.declare queue=mine exclusive=true");
     broker.send("a 1 queue.declare queue=q durable=true");
     broker.send("a 1 basic.consume queue=q exclusive=true");
@@ -496,10 +501,10 @@ fn a_close_is_confirmed_only_after_the_shard_has_released_the_resources() {
         ("1 channel.close reply_code=200", "1 channel.close-ok", "basic.consume queue=q", "basic.consume-ok"),
         ("1 channel.close reply_code=200", "1 channel.close-ok", "basic.get queue=q", "basic.get-ok"),
     ] {
-        let mut broker = with_exclusive_resources(Broker::new());
+        let mut broker = with_exclusive_resources();
         broker.unanswered = Some(Vec::new());
         assert_eq!(broker.send(&format!("a {close}")), [""; 0], "{close}");
-        broker.unanswered.take().into_iter().flatten().for_each(|submission| broker.kernel.submit(submission));
+        broker.submit_unanswered();
         let heard = broker.run();
         assert!(matches!(&heard[..], [line] if line.starts_with(&format!("< a {confirmation}"))), "{heard:?}");
         let heard = broker.send(&format!("b 1 {reuse}"));
@@ -521,7 +526,7 @@ fn a_channels_close_ok_follows_the_requeue_of_a_delivery_in_flight() {
     commands.into_iter().for_each(|submission| broker.kernel.submit(submission));
     assert_eq!(broker.run(), [""; 0]);
     broker.kernel.submit(requeue);
-    broker.unanswered.take().into_iter().flatten().for_each(|submission| broker.kernel.submit(submission));
+    broker.submit_unanswered();
     assert_eq!(broker.run(), ["< a 1 channel.close-ok"]);
 }
 
@@ -538,14 +543,14 @@ fn a_channels_close_ok_follows_an_earlier_reject() {
 
 #[test]
 fn an_error_closes_a_channel_without_the_shard() {
-    let mut broker = with_exclusive_resources(Broker::new());
+    let mut broker = with_exclusive_resources();
     broker.unanswered = Some(Vec::new());
     assert!(broker.send("a 1 basic.ack delivery_tag=7")[0].starts_with("< a 1 channel.close reply_code=406"));
 }
 
 #[test]
 fn a_stalled_shard_delays_a_connections_close_ok_for_five_seconds() {
-    let mut broker = with_exclusive_resources(Broker::new());
+    let mut broker = with_exclusive_resources();
     broker.unanswered = Some(Vec::new());
     assert_eq!(broker.send("a 0 connection.close reply_code=200"), [""; 0]);
     broker.kernel.wait(5_000);
@@ -554,13 +559,13 @@ fn a_stalled_shard_delays_a_connections_close_ok_for_five_seconds() {
     connection.handle_timeout(broker.kernel.now, &broker.kernel.shards.catalog);
     assert!(connection.poll_timeout() > Some(broker.kernel.now.mono_us));
     assert_eq!(broker.run(), ["< a 0 connection.close-ok"]);
-    broker.unanswered.take().into_iter().flatten().for_each(|submission| broker.kernel.submit(submission));
+    broker.submit_unanswered();
     assert_eq!(broker.run(), [""; 0]);
 }
 
 #[test]
 fn a_channel_without_consumers_and_deliveries_closes_without_the_shard() {
-    let mut broker = with_exclusive_resources(Broker::new());
+    let mut broker = with_exclusive_resources();
     broker.send("a 2 queue.declare queue=q passive=true");
     broker.unanswered = Some(Vec::new());
     assert_eq!(broker.send("a 2 channel.close reply_code=200"), ["< a 2 channel.close-ok"]);
