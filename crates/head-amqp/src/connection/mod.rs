@@ -60,7 +60,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-/// The longest wait of `connection.close-ok` for the home shard. A stalled disk must not keep clients from leaving.
+/// The longest wait of `connection.close-ok` for the home shard, whose disk may stall. `channel.close-ok` has no limit.
 const RELEASE_TIMEOUT_MS: u64 = 5_000;
 
 /// The context of a command in flight, needed to handle its reply.
