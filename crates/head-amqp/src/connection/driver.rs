@@ -90,8 +90,10 @@ impl contract::Session for Connection {
     }
 
     fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
-        if self.release_deadline_us.is_some_and(|deadline_us| deadline_us <= now.mono_us) {
-            self.finish_release(now);
+        while let Some(&(deadline_us, closing)) = self.release_deadlines_us.front()
+            && deadline_us <= now.mono_us
+        {
+            self.finish_release(now, closing);
         }
         self.session.handle_timeout(now);
         self.serve(now, Some(catalog));
@@ -141,7 +143,8 @@ impl contract::Session for Connection {
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        self.session.poll_timeout().into_iter().chain(self.release_deadline_us).min()
+        let release_us = self.release_deadlines_us.front().map(|(deadline_us, _)| *deadline_us);
+        self.session.poll_timeout().into_iter().chain(release_us).min()
     }
 
     fn poll_close(&self) -> Option<Close> {

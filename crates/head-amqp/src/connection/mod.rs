@@ -60,8 +60,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-/// The longest wait of `connection.close-ok` for the home shard, whose disk may stall. `channel.close-ok` has no limit.
+/// The longest wait of a `close-ok` for the home shard, whose disk may stall.
 const RELEASE_TIMEOUT_MS: u64 = 5_000;
+
+/// What a client has asked to close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Closing {
+    Channel(ChannelKey),
+    Connection,
+}
 
 /// The context of a command in flight, needed to handle its reply.
 #[derive(Debug)]
@@ -177,8 +184,9 @@ pub struct Connection {
     /// departed connection.
     open_publishes: usize,
     is_leaving: bool,
-    /// When `connection.close-ok` leaves even without the home shard's reply.
-    release_deadline_us: Option<u64>,
+    /// When each waiting `close-ok` leaves even without the home shard's reply, earliest first. There is at most one
+    /// for each channel, and one for the connection.
+    release_deadlines_us: VecDeque<(u64, Closing)>,
     /// The `Settle` commands sent so far. They have no reply.
     settle_count: u64,
     /// Scratch buffer for the properties of deliveries.
@@ -220,7 +228,7 @@ impl Connection {
             open_topic: None,
             open_publishes: 0,
             is_leaving: false,
-            release_deadline_us: None,
+            release_deadlines_us: VecDeque::new(),
             settle_count: 0,
             logs: Logs::default(),
             failover: Failover::default(),
@@ -319,6 +327,7 @@ impl Connection {
                 // The broker's own close does not wait, because a crossing close of the client would hide its error.
                 if (had_consumers || self.settle_count > 0) && self.session.owes_channel_close_ok(channel) {
                     let settle_count = Some(self.settle_count);
+                    self.set_release_deadline(now, Closing::Channel(channel));
                     self.await_release(PendingReply::ChannelReleased { channel, settle_count });
                 } else {
                     self.session.handle_channel_released(channel);
@@ -339,7 +348,7 @@ impl Connection {
             self.tell(Command::Gone);
             // The broker's own close does not wait, because its cause may be that the home shard does not answer.
             if self.session.owes_close_ok() {
-                self.release_deadline_us = Some(now.mono_us_after_ms(RELEASE_TIMEOUT_MS));
+                self.set_release_deadline(now, Closing::Connection);
                 self.await_release(PendingReply::ConnectionReleased);
             } else {
                 self.session.handle_released(now);
@@ -347,10 +356,18 @@ impl Connection {
         }
     }
 
-    /// Confirms the client's `connection.close`. A second call does nothing.
-    fn finish_release(&mut self, now: Now) {
-        self.release_deadline_us = None;
-        self.session.handle_released(now);
+    fn set_release_deadline(&mut self, now: Now, closing: Closing) {
+        self.release_deadlines_us.push_back((now.mono_us_after_ms(RELEASE_TIMEOUT_MS), closing));
+    }
+
+    /// Confirms the client's close. A reply that arrives after the timeout has confirmed it does nothing.
+    fn finish_release(&mut self, now: Now, closing: Closing) {
+        let Some(index) = self.release_deadlines_us.iter().position(|(_, waiting)| *waiting == closing) else { return };
+        self.release_deadlines_us.remove(index);
+        match closing {
+            Closing::Channel(channel) => self.session.handle_channel_released(channel),
+            Closing::Connection => self.session.handle_released(now),
+        }
     }
 
     /// Gets a reply once the home shard has executed the commands that release resources, which have no reply.
@@ -718,8 +735,8 @@ impl Connection {
             PendingReply::ChannelReleased { channel, settle_count: Some(count) } if count != self.settle_count => {
                 self.await_release(PendingReply::ChannelReleased { channel, settle_count: None });
             }
-            PendingReply::ChannelReleased { channel, .. } => self.session.handle_channel_released(channel),
-            PendingReply::ConnectionReleased => self.finish_release(now),
+            PendingReply::ChannelReleased { channel, .. } => self.finish_release(now, Closing::Channel(channel)),
+            PendingReply::ConnectionReleased => self.finish_release(now, Closing::Connection),
             PendingReply::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
             PendingReply::Read { consumer, at } => self.was_read(now, consumer, at, reply),
             PendingReply::Log(request_id, topic) => match reply {

@@ -548,19 +548,42 @@ fn an_error_closes_a_channel_without_the_shard() {
     assert!(broker.send("a 1 basic.ack delivery_tag=7")[0].starts_with("< a 1 channel.close reply_code=406"));
 }
 
+/// Waits until the next timeout of client `a`, which must be due in `wait_ms`, and returns what the clients get.
+fn expire_timeout(broker: &mut Broker, wait_ms: u64) -> Vec<String> {
+    broker.kernel.wait(wait_ms);
+    let connection = &mut broker.clients.get_mut("a").expect("a client").connection;
+    assert_eq!(connection.poll_timeout(), Some(broker.kernel.now.mono_us));
+    connection.handle_timeout(broker.kernel.now, &broker.kernel.shards.catalog);
+    assert_ne!(connection.poll_timeout(), Some(broker.kernel.now.mono_us));
+    broker.run()
+}
+
 #[test]
 fn a_stalled_shard_delays_a_connections_close_ok_for_five_seconds() {
     let mut broker = with_exclusive_resources();
     broker.unanswered = Some(Vec::new());
     assert_eq!(broker.send("a 0 connection.close reply_code=200"), [""; 0]);
-    broker.kernel.wait(5_000);
-    let connection = &mut broker.clients.get_mut("a").expect("a client").connection;
-    assert_eq!(connection.poll_timeout(), Some(broker.kernel.now.mono_us));
-    connection.handle_timeout(broker.kernel.now, &broker.kernel.shards.catalog);
-    assert!(connection.poll_timeout() > Some(broker.kernel.now.mono_us));
-    assert_eq!(broker.run(), ["< a 0 connection.close-ok"]);
+    assert_eq!(expire_timeout(&mut broker, 5_000), ["< a 0 connection.close-ok"]);
     broker.submit_unanswered();
     assert_eq!(broker.run(), [""; 0]);
+}
+
+/// pika closes each channel before the connection, so the connection's timeout alone would not let it leave.
+#[test]
+fn a_stalled_shard_delays_each_channels_close_ok_for_five_seconds() {
+    let mut broker = with_exclusive_resources();
+    broker.send("a 2 basic.consume queue=mine");
+    broker.unanswered = Some(Vec::new());
+    assert_eq!(broker.send("a 1 channel.close reply_code=200"), [""; 0]);
+    broker.kernel.wait(2_000);
+    assert_eq!(broker.send("a 2 channel.close reply_code=200"), [""; 0]);
+    assert_eq!(expire_timeout(&mut broker, 3_000), ["< a 1 channel.close-ok"]);
+    assert_eq!(expire_timeout(&mut broker, 2_000), ["< a 2 channel.close-ok"]);
+    // The late reply must not close a new channel with the same number.
+    assert!(broker.send("a 1 channel.open")[0].starts_with("< a 1 channel.open-ok"));
+    broker.submit_unanswered();
+    assert_eq!(broker.run(), [""; 0]);
+    assert!(broker.send("a 1 basic.get queue=q")[0].contains("basic.get-ok"));
 }
 
 #[test]
