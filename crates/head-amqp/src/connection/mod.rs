@@ -63,7 +63,7 @@ use std::sync::Arc;
 /// The longest wait of a `close-ok` for the home shard, whose disk may stall.
 const RELEASE_TIMEOUT_MS: u64 = 5_000;
 
-/// What a client has asked to close.
+/// The channel or connection that a client has asked to close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Closing {
     Channel(ChannelKey),
