@@ -554,7 +554,7 @@ fn expire_timeout(broker: &mut Broker, wait_ms: u64) -> Vec<String> {
     let connection = &mut broker.clients.get_mut("a").expect("a client").connection;
     assert_eq!(connection.poll_timeout(), Some(broker.kernel.now.mono_us));
     connection.handle_timeout(broker.kernel.now, &broker.kernel.shards.catalog);
-    assert_ne!(connection.poll_timeout(), Some(broker.kernel.now.mono_us));
+    assert!(connection.poll_timeout().is_none_or(|deadline_us| deadline_us > broker.kernel.now.mono_us));
     broker.run()
 }
 
@@ -564,6 +564,7 @@ fn a_stalled_shard_delays_a_connections_close_ok_for_five_seconds() {
     broker.unanswered = Some(Vec::new());
     assert_eq!(broker.send("a 0 connection.close reply_code=200"), [""; 0]);
     assert_eq!(expire_timeout(&mut broker, 5_000), ["< a 0 connection.close-ok"]);
+    assert!(broker.clients["a"].connection.poll_timeout() > Some(broker.kernel.now.mono_us));
     broker.submit_unanswered();
     assert_eq!(broker.run(), [""; 0]);
 }
