@@ -115,6 +115,9 @@ def the_last_epoch_yields_a_new_producer_id_also_to_a_repeated_commit(place):
         for _ in epochs:
             writer.wire.post(INIT_PRODUCER_ID, 1, "si", (place.name, 60_000))
         equal([writer.wire.collect(INIT_PRODUCER_ID, 1, "ihqh")[3] for _ in epochs], list(epochs), "the epochs")
+    # In a cluster, each new epoch waits for the bucket. On a busy machine the loop can therefore outlast the ten minutes
+    # after which the broker, like Apache Kafka, closes the idle first connection.
+    place.wire = place.connect()
     writer = place.writer()
     equal(writer.epoch, EPOCH_MAX, "the epoch")
     writer.write(place.name, EVERY, b"last epoch")
