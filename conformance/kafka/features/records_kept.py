@@ -46,7 +46,11 @@ def compression_of_the_topic(place):
         place.wire.produce(place.topic, batch(records))
     seen = place.client.read(place.topic, 0, ("earliest",), len(records) * len(codecs))
     equal(contents(seen), contents(records * len(codecs)), "records")
-    equal(compressions(place.wire.fetch(place.topic, 0)[0]), codecs, "the batches at rest are compressed with")
+    # A fetch may end after any batch, so each further fetch continues where the last one ended.
+    at_rest = []
+    for _ in codecs:
+        at_rest += compressions(place.wire.fetch(place.topic, len(at_rest) * len(records))[0])
+    equal(at_rest, codecs, "the batches at rest are compressed with")
 
 
 @feature("headers: repeated names, empty and null values, Unicode")
