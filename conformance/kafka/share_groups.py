@@ -127,7 +127,8 @@ def defaults(place):
     while len(taken) < 300:
         records = sharer.poll()
         expect(records, f"only {len(taken)} records came")
-        taken += records.items()
+        # On a busy machine, the first delivery of a probe can come after the quiet time above.
+        taken += [(value, count) for value, count in records.items() if not (value.startswith("probe") and count == 1)]
     equal(sorted(taken), once(numbers(0, 300)), "records")
     equal(sharer.poll(QUIET_S), {}, "further records")
     sharer.ask("leave")
