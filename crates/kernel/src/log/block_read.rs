@@ -438,6 +438,21 @@ mod tests {
         }
     }
 
+    /// The blocks of closed records can have valid checksums. A second attempt would therefore serve them.
+    #[test]
+    fn a_refused_read_is_not_retried_like_a_damaged_download() {
+        let stored = stored();
+        let range = stored.range(0);
+        let why = Corrupt { name: range.file(ShardId(0)).to_string(), at: range.at(), why: "closed".to_owned() };
+        let mut read = BlockRead::refused(ShardId(0), range, why.clone());
+        let Some(BlobOp::Get { name, at, len }) = read.next_op() else { panic!("{read:?}") };
+        read.take(BlobDone::Got(Ok(stored.files[&name][at as usize..][..len as usize].to_vec().into())));
+        assert_eq!(read.retry_damaged(), None);
+        assert!(read.next_op().is_none());
+        let refused = VerifiedBlocks { stopped: Some(StorageError::Corrupt(why)), ..VerifiedBlocks::default() };
+        assert_eq!(read.finish(), refused);
+    }
+
     #[test]
     fn a_read_error_loses_one_block_and_none_in_a_gap() {
         let stored = stored();
