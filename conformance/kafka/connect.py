@@ -247,7 +247,7 @@ def mirror(shared):
         with Worker(place, MIRROR, [properties]) as worker:
             worker.until(lambda: ends(to_wire, topic) == [50, 50], "the records arrive")
             for partition in (0, 1):
-                piece, _ = to_wire.fetch(topic, 0, partition)
+                piece = to_wire.fetch_all(topic, partition)
                 expect(all(record.value in piece for record in numbered(50)), f"a record of partition {partition} is not there")
             worker.until(lambda: to_wire.committed(group, topic, [0])[0] == 50, "the group stands at the end")
             # MirrorMaker samples offset pairs, so a mid-partition offset may translate early, but never late.

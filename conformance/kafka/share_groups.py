@@ -340,7 +340,7 @@ def compacted(place):
 
     def is_compacted():
         place.write([f"roll {next(rolls)}"], key=lambda _: "roll")
-        return b"0000" not in place.wire.fetch(place.name, 0)[0]
+        return b"0000" not in place.wire.fetch_all(place.name)
 
     until(is_compacted, 60, "the topic is compacted")
     sharer, last, taken = place.join(), f"roll {next(rolls) - 1}", {}
@@ -363,7 +363,7 @@ def extras(place):
     expect(time.monotonic() - released_s >= 0.5, "the retry came before its delay had ended")
     equal(sharer.take(1), [("a2", 1)], "the key's next record")
     until(lambda: place.wire.list_offset(dead, -1) == 2, DEADLINE_S, "two dead letters")
-    letters = place.wire.fetch(dead, 0)[0]
+    letters = place.wire.fetch_all(dead)
     expect(0 < letters.find(b"b1") < letters.find(b"a1") and b"__dlq.errors.offset" in letters, f"the dead letters: {letters}")
 
 

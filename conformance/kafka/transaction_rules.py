@@ -11,7 +11,7 @@ from records import Record
 from transaction_cases import EVERY, wire_case
 from transaction_wire import (
     ABORT_KEY, COMMIT_KEY, CONTROL, FENCED, INIT_PRODUCER_ID, INVALID_EPOCH, INVALID_MAPPING, INVALID_RECORD, INVALID_REQUEST,
-    INVALID_STATE, INVALID_TIMEOUT, NAME_NOT_FOUND, OUT_OF_ORDER, TRANSACTIONAL, UNKNOWN_TOPIC, UNSTABLE, RawWriter, retried,
+    INVALID_STATE, INVALID_TIMEOUT, NAME_NOT_FOUND, OUT_OF_ORDER, TRANSACTIONAL, UNKNOWN_TOPIC, UNSTABLE, RawWriter, batches, retried,
 )
 from wire import batch
 
@@ -128,7 +128,8 @@ def the_last_epoch_yields_a_new_producer_id_also_to_a_repeated_commit(place):
     writer.write(place.name, EVERY, b"new id")
     writer.commit()
     place.shows(b"last epoch", b"new id")
-    equal([each.epoch for each in place.wire.fetched(place.name, 0, 0).batches], [EPOCH_MAX, EPOCH_MAX + 1, 0, 1], "the batches' epochs")
+    epochs = [each.epoch for each in batches(place.wire.fetch_all(place.name))]
+    equal(epochs, [EPOCH_MAX, EPOCH_MAX + 1, 0, 1], "the batches' epochs")
 
 
 @wire_case()

@@ -149,7 +149,7 @@ def read_uncommitted_gets_aborted_records_and_no_list(place):
     for partition in EVERY:
         fetched = place.wire.fetched(place.name, partition, 0, committed=False)
         equal((fetched.aborted or [], fetched.stable, fetched.high), ([], 2, 3), "the list, the stable offset and the end")
-        equal([record.value for record in fetched.visible()], [b"aborted", b"open"], "the values")
+        equal(place.wire.values(place.name, partition, committed=False), [b"aborted", b"open"], "the values")
 
 
 @wire_case(only=OLD)

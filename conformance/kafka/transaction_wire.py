@@ -17,7 +17,7 @@ import cramjam
 from case import Refused, equal, until
 from group_wire import FIND_COORDINATOR, NOT_YET, NOT_YET_S_MAX, OFFSET_FETCH, GroupWire
 from records import Record
-from wire import COMPRESSION_NAMES, FETCH, LIST_OFFSETS, PRODUCE, Reading, batch
+from wire import COMPRESSION_NAMES, FETCH, LIST_OFFSETS, PRODUCE, Reading, batch, whole_batches
 
 INIT_PRODUCER_ID, ADD_PARTITIONS, ADD_OFFSETS, END_TXN, WRITE_MARKERS, TXN_OFFSET_COMMIT = 22, 24, 25, 26, 27, 28
 CREATE_ACLS, DELETE_ACLS, DESCRIBE_TRANSACTIONS, LIST_TRANSACTIONS = 30, 31, 65, 66
@@ -126,14 +126,11 @@ def next_record(body, base):
     return record
 
 
-def batches(answer):
-    """The whole batches in a `Reading`. A fetch may end within a batch."""
-    while answer.at + 12 <= len(answer.piece):
-        base, length = answer.take("qi")
-        if (end := answer.at + length) > len(answer.piece):
-            return
-        _, _, _, attributes, last_delta, _, _, producer_id, epoch, _, count = answer.take("ibIhiqqqhii")
-        piece = answer.bytes(end - answer.at)
+def batches(fetched):
+    """Decodes the whole batches in fetched bytes."""
+    for each in map(Reading, whole_batches(fetched)):
+        base, _, _, _, _, attributes, last_delta, _, _, producer_id, epoch, _, count = each.take("qiibIhiqqqhii")
+        piece = each.piece[each.at :]
         # Only franz-go compresses by default.
         body = Reading({"none": bytes, "snappy": unsnapped}[COMPRESSION_NAMES[attributes & 7]](piece))
         yield Batch(base + last_delta, attributes, producer_id, epoch, [next_record(body, base) for _ in range(count)])
@@ -192,7 +189,7 @@ class TransactionWire(GroupWire):
         [(_, [(_, error, high, stable, _, aborted, piece)])] = topics
         if error:
             raise Refused(error)
-        return session, Fetched(high, stable, aborted, list(batches(Reading(piece or b""))))
+        return session, Fetched(high, stable, aborted, list(batches(piece or b"")))
 
     def fetched(self, *place, **settings):
         self.post_fetch(*place, **settings)

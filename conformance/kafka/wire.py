@@ -267,6 +267,19 @@ class Wire:
             raise Refused(error)
         return piece, high
 
+    def fetch_all(self, topic, partition=0):
+        """The bytes of all batches from offset 0 to the high watermark. One fetch may end after any batch."""
+        fetched, offset = b"", 0
+        while True:
+            piece, high = self.fetch(topic, offset, partition)
+            batches = list(whole_batches(piece))
+            if not batches:
+                expect(offset >= high, f"a fetch at offset {offset} is empty, but the partition ends at {high}")
+                return fetched
+            fetched += b"".join(batches)
+            base_offset, *_, last_offset_delta = struct.unpack_from(">qiibIhi", batches[-1])
+            offset = base_offset + last_offset_delta + 1
+
     def list_offset(self, topic, when, partition=0):
         """-1 latest, -2 earliest, else the first at or after a time (-1: none)."""
         body = struct.pack(">ii", -1, 1) + string(topic) + struct.pack(">iiq", 1, partition, when)
@@ -282,12 +295,17 @@ def fetch_body(topic, offset, partition=0, wait_ms=0, bytes_max=1 << 20):
     return body + struct.pack(">iiqi", 1, partition, offset, bytes_max)
 
 
+def whole_batches(piece):
+    """The bytes of each batch in fetched data. A fetch may end within a batch, which is left out."""
+    at = 0
+    while at + 12 <= len(piece):
+        (length,) = struct.unpack_from(">i", piece, at + 8)
+        if (end := at + 12 + length) > len(piece):
+            return
+        yield piece[at:end]
+        at = end
+
+
 def compressions(piece):
     """The codec of each batch in fetched data."""
-    names, at = [], 0
-    while at + 61 <= len(piece):
-        (length,) = struct.unpack_from(">i", piece, at + 8)
-        (attributes,) = struct.unpack_from(">h", piece, at + 21)
-        names.append(COMPRESSION_NAMES[attributes & 7])
-        at += 12 + length
-    return names
+    return [COMPRESSION_NAMES[struct.unpack_from(">h", each, 21)[0] & 7] for each in whole_batches(piece)]

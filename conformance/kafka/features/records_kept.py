@@ -21,7 +21,7 @@ def compression(codec):
         place.client.write(place.topic, 0, records, compression=codec, linger_ms=50)
         seen = place.client.read(place.topic, 0, ("earliest",), len(records))
         equal(contents(seen), contents(records), "records")
-        at_rest, _ = place.wire.fetch(place.topic, 0)
+        at_rest = place.wire.fetch_all(place.topic)
         equal(set(compressions(at_rest)), {codec}, "the batches at rest are compressed with")
 
     return run
@@ -46,11 +46,7 @@ def compression_of_the_topic(place):
         place.wire.produce(place.topic, batch(records))
     seen = place.client.read(place.topic, 0, ("earliest",), len(records) * len(codecs))
     equal(contents(seen), contents(records * len(codecs)), "records")
-    # A fetch may end after any batch, so each further fetch continues where the last one ended.
-    at_rest = []
-    for _ in codecs:
-        at_rest += compressions(place.wire.fetch(place.topic, len(at_rest) * len(records))[0])
-    equal(at_rest, codecs, "the batches at rest are compressed with")
+    equal(compressions(place.wire.fetch_all(place.topic)), codecs, "the batches at rest are compressed with")
 
 
 @feature("headers: repeated names, empty and null values, Unicode")
