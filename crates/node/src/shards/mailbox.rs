@@ -575,7 +575,9 @@ impl ShardMailbox {
         let timeout_us = shard.poll_timeout().filter(|_| stopped != Stopped::NoLease).unwrap_or(u64::MAX);
         after.timeout_earlier = timeout_us < self.timeout_us.swap(timeout_us, Ordering::AcqRel);
         self.has_slices.store(shard.has_slices(), Ordering::Relaxed);
-        drop(token);
+        // A thread may wait for the token, for example to read the metrics. A plain unlock would let the next drain
+        // take the token first, so that thread could wait for as long as the shard stays busy.
+        MutexGuard::unlock_fair(token);
         node.metrics.shard_drain.add_us(spent_us);
         std::mem::forget(panic_is_fatal);
         stopped
@@ -889,6 +891,30 @@ pub mod tests {
             drop(token);
         });
         assert_eq!(started.recv(), Ok(1));
+    }
+
+    #[test]
+    fn a_waiting_reader_gets_the_token_before_the_next_drain() {
+        let Rig { node, runtime: _runtime } = rig();
+        let mailbox = &node.shards[0];
+        let (sender, thread_ids) = std::sync::mpsc::channel();
+        for _ in 0..20 {
+            let has_read = AtomicBool::new(false);
+            std::thread::scope(|scope| {
+                let token = mailbox.token.lock();
+                scope.spawn(|| {
+                    sender.send(rustix::thread::gettid()).unwrap();
+                    mailbox.with(&node, |_| has_read.store(true, Ordering::Relaxed));
+                });
+                let status = format!("/proc/self/task/{}/status", thread_ids.recv().unwrap().as_raw_pid());
+                while !std::fs::read_to_string(&status).unwrap().contains("S (sleeping)") {
+                    std::thread::yield_now();
+                }
+                mailbox.drain_held(&node, token, &mut DeferredWakeups::default());
+                let next_drain = mailbox.token.try_lock();
+                assert!(next_drain.is_none() || has_read.load(Ordering::Relaxed));
+            });
+        }
     }
 
     #[test]
