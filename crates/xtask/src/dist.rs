@@ -14,7 +14,6 @@ use crate::process;
 use crate::programs;
 use crate::sql;
 use crate::toolchain::{Architecture, Toolchain};
-use crate::tools;
 use crate::workspace::Workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -126,17 +125,12 @@ fn cargo_build(
 }
 
 /// Finds an `llvm-profdata` of the compiler's own LLVM. Other versions cannot read the profiles.
-///
-/// A release needs micromamba anyway, and a build machine may reach package registries but not rustup's server.
 fn profdata(workspace: &Workspace) -> Result<PathBuf, String> {
     let libraries =
         process::answer(Command::new("rustc").args(["--print", "target-libdir"]).current_dir(&workspace.root))?;
     let program = Path::new(libraries.trim()).with_file_name("bin").join("llvm-profdata");
     if program.is_file() {
         return Ok(program);
-    }
-    if process::which("micromamba").is_some() {
-        return Ok(tools::LLVM_PROFDATA.program(workspace)?);
     }
     let mut install = Command::new("rustup");
     let is_there =

@@ -26,12 +26,10 @@ pub const SEAWEEDFS: Tool =
 pub const DAPRD: Tool = Tool::new("daprd", Source::GoScript("conformance/dapr/install-daprd.sh"));
 /// This version ignores the conditions of puts, so the probe must refuse the server.
 pub const GARAGE: Tool = Tool::new("garage", Source::Conda("garage=2.2.0"));
-/// The peer of `docs/benchmarks/nats.md`, which names this version. conda-forge has no build, and 2.15.4 needs Go 1.27.
+/// The peer of `docs/benchmarks/nats.md`, which names this version. conda-forge has no build.
 pub const NATS_SERVER: Tool = Tool::new("nats-server", Source::Go("github.com/nats-io/nats-server/v2@v2.15.3"));
 pub const ACTIONLINT: Tool = Tool::new("actionlint", Source::Conda("actionlint=1.7.12"));
 pub const CARGO_DENY: Tool = Tool::new("cargo-deny", Source::Conda("cargo-deny=0.19.0"));
-/// Must belong to the LLVM of the compiler in `rust-toolchain.toml`, which a test checks.
-pub const LLVM_PROFDATA: Tool = Tool::new("llvm-profdata", Source::Conda("llvm-tools=22.1.2"));
 pub const HELM: Tool = Tool::new("helm", Source::Conda("kubernetes-helm=4.2.0"));
 /// The servers lie beside `kubectl`.
 pub const KUBERNETES: Tool = Tool::new(
@@ -127,17 +125,4 @@ pub fn conda_installer(packages: &str, place: &Path) -> Result<Command, Missing>
     let mut command = Command::new(process::which("micromamba").ok_or(absent)?);
     command.args(["create", "--yes", "--channel", "conda-forge", "--prefix"]).arg(place).args(packages.split(' '));
     Ok(command)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_merger_of_profiles_belongs_to_the_compiler() {
-        let about = process::answer(Command::new("rustc").arg("-vV")).unwrap();
-        let version = about.lines().find_map(|line| line.strip_prefix("LLVM version: ")).unwrap();
-        let Source::Conda(package) = LLVM_PROFDATA.source else { panic!("not a package of conda-forge") };
-        assert_eq!(package, format!("llvm-tools={version}"));
-    }
 }
