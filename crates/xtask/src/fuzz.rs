@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `cargo xtask fuzz`: runs each fuzz target for a fixed time.
 //!
-//! `fuzz/` is a separate workspace, because only it may require a nightly compiler and `cargo-fuzz`. This command
+//! `fuzz/` is a separate workspace, because only it may require unstable compiler flags and `cargo-fuzz`. This command
 //! installs `cargo-fuzz`. `cargo xtask test` skips fuzzing instead, since the installation takes minutes.
+//!
+//! `RUSTC_BOOTSTRAP` lets the project's own toolchain accept the sanitizer's flags. A machine's nightly toolchain can
+//! be older than our `rust-version`, and would then refuse to build the crates.
 
 use crate::missing::Missing;
 use crate::process;
@@ -65,11 +68,10 @@ fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String
         }
         let mut command = Command::new("cargo");
         command
-            .args(["+nightly", "fuzz", "run", target, &found, &format!("fuzz/corpus/seeds/{target}"), "--"])
+            .args(["fuzz", "run", target, &found, &format!("fuzz/corpus/seeds/{target}"), "--"])
             .args([format!("-max_total_time={seconds}"), "-rss_limit_mb=2048".to_string(), "-timeout=20".to_string()])
             .args(seed.map(|seed| format!("-seed={seed}")))
-            .env_remove("RUSTUP_TOOLCHAIN")
-            .env_remove("CARGO")
+            .env("RUSTC_BOOTSTRAP", "1")
             .current_dir(&workspace.root);
         programs::with_installed(workspace, &mut command);
         let kept = process::keep(&mut command, &workspace.log(&name));
@@ -79,16 +81,9 @@ fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String
 
 /// Why the targets cannot run here, if they cannot.
 fn missing_tool(workspace: &Workspace) -> Option<Missing> {
-    let works = |words: &[&str]| {
-        let mut cargo = Command::new("cargo");
-        cargo.arg("+nightly").args(words).env_remove("RUSTUP_TOOLCHAIN").env("RUSTUP_AUTO_INSTALL", "0");
-        programs::with_installed(workspace, &mut cargo);
-        process::answer(&mut cargo).is_ok()
-    };
-    if !works(&["--version"]) {
-        return Some(Missing::optional("there is no nightly toolchain (rustup toolchain install nightly)"));
-    }
-    (!works(&["fuzz", "--version"])).then(|| Missing::optional("cargo-fuzz is not installed (cargo xtask fuzz)"))
+    let mut cargo = Command::new("cargo");
+    programs::with_installed(workspace, cargo.args(["fuzz", "--version"]));
+    process::answer(&mut cargo).is_err().then(|| Missing::optional("cargo-fuzz is not installed (cargo xtask fuzz)"))
 }
 
 /// The targets named in the fuzz workspace's manifest.

@@ -107,7 +107,7 @@ cargo xtask COMMAND [--install]
                                       install RabbitMQ and run it in the foreground (as root)
   stores                              run the bucket tests against a second S3 server and a broken one
   readme [PAGE] [--release]           run the code blocks of README.md and docs/user/
-  fuzz [--seconds N] [TARGET]...      run the fuzz targets (needs a nightly toolchain)
+  fuzz [--seconds N] [TARGET]...      run the fuzz targets
   mutants [--count N] [--seed N] [--minutes N] [--fresh]
                                       mutation-test the WAL and spill code
   nightly [--only TEXT]... [--fresh] [--part N] [--list]
