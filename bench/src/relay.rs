@@ -110,7 +110,7 @@ fn carry(
             let rest = count.next_multiple_of(MESSAGE_BYTES);
             (&streams[from]).read_exact(&mut input[count..rest])?;
             count = rest;
-            for message in input[..count].chunks_exact_mut(MESSAGE_BYTES) {
+            for message in input[..count].as_chunks_mut::<MESSAGE_BYTES>().0 {
                 match route(from, message) {
                     Some(to) => {
                         if outputs[to].is_empty() {

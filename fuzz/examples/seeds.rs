@@ -128,7 +128,7 @@ fn amqp_frames() -> Vec<(String, Vec<u8>)> {
     let unhex = |line: &str| -> Vec<u8> {
         let digits: Vec<u8> = line.bytes().filter(u8::is_ascii_hexdigit).collect();
         let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-        digits.chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+        digits.as_chunks().0.iter().map(|&[high, low]| digit(high) << 4 | digit(low)).collect()
     };
     let indented = |text: &'static str| text.lines().filter(|line| line.starts_with("  ")).map(unhex);
     let methods = indented(include_str!("../../crates/head-amqp/src/testdata/methods.txt"));

@@ -163,7 +163,7 @@ impl Slots {
     pub fn try_take(&self, status: EndpointStatus) -> Option<Slot> {
         let take = |part: usize, spared_count: usize| {
             let more = |count| (count + spared_count < Slots::PARTS[part]).then_some(count + 1);
-            self.0[part].fetch_update(Relaxed, Relaxed, more).ok().map(|_| Slot { slots: self.clone(), part })
+            self.0[part].try_update(Relaxed, Relaxed, more).ok().map(|_| Slot { slots: self.clone(), part })
         };
         match status {
             EndpointStatus::Working { open_count: 0 } => take(0, 0).or_else(|| take(1, 0)),

@@ -11,13 +11,12 @@ const SHIFT: u32 = 24;
 /// MurmurHash2 with Kafka's seed.
 pub fn murmur2(bytes: &[u8]) -> u32 {
     let mut hash = SEED ^ bytes.len() as u32;
-    let mut words = bytes.chunks_exact(4);
-    for word in &mut words {
-        let mut word = u32::from_le_bytes([word[0], word[1], word[2], word[3]]).wrapping_mul(MULTIPLIER);
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
+        let mut word = u32::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
         word ^= word >> SHIFT;
         hash = hash.wrapping_mul(MULTIPLIER) ^ word.wrapping_mul(MULTIPLIER);
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         for (at, byte) in rest.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * at);

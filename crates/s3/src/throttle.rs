@@ -20,7 +20,7 @@ impl Throttle {
     /// The time for which to hold a rejection back. A lone rejection passes at once.
     pub fn delay_us(&self, now_us: u64, random: u64) -> u64 {
         let reserve = |next_us: u64| (next_us < now_us + DELAY_US_MAX).then(|| next_us.max(now_us) + SPACING_US);
-        match self.next_us.fetch_update(Relaxed, Relaxed, reserve) {
+        match self.next_us.try_update(Relaxed, Relaxed, reserve) {
             Ok(turn_us) => turn_us.saturating_sub(now_us),
             Err(_) => DELAY_US_MAX - random % (DELAY_US_MAX / 2),
         }

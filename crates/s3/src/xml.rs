@@ -147,7 +147,7 @@ pub fn harmful_rules(configuration: &str, prefix: &str) -> Option<Vec<String>> {
 /// Whether the document is a whole page of keys. Stores name the root `ListBucketResult` or similarly.
 pub fn is_whole_list(body: &[u8]) -> bool {
     let mut reader = Reader::from_reader(body);
-    let root = next_element(&mut reader).filter(|root| root.local_name().as_ref().starts_with(b"List"));
+    let root = next_element(&mut reader).filter(|root| root.local_name().as_ref().starts_with("List"));
     root.is_some_and(|root| reader.read_to_end(root.name()).is_ok())
 }
 
@@ -159,10 +159,9 @@ pub fn printable(text: &str) -> String {
 /// The text of the first element with this name, at any depth. The document may break off after that element.
 fn text_of(body: &[u8], name: &str) -> Option<String> {
     let mut reader = Reader::from_reader(body);
-    let found =
-        std::iter::from_fn(|| next_element(&mut reader)).find(|element| element.name().as_ref() == name.as_bytes())?;
+    let found = std::iter::from_fn(|| next_element(&mut reader)).find(|element| element.name().as_ref() == name)?;
     let text = reader.read_text(found.name()).ok()?;
-    Some(unescape(&text.decode().ok()?).ok()?.into_owned())
+    Some(unescape(&text).ok()?.into_owned())
 }
 
 fn next_element<'a>(reader: &mut Reader<&'a [u8]>) -> Option<BytesStart<'a>> {

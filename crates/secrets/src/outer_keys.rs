@@ -139,7 +139,7 @@ fn parse(text: &[u8]) -> Result<Vec<OuterKey>, String> {
 
 fn read_hex(text: &str) -> Option<Vec<u8>> {
     let digit = |letter: u8| char::from(letter).to_digit(16);
-    text.as_bytes().chunks_exact(2).map(|pair| Some((digit(pair[0])? << 4 | digit(pair[1])?) as u8)).collect()
+    text.as_bytes().as_chunks().0.iter().map(|&[high, low]| Some((digit(high)? << 4 | digit(low)?) as u8)).collect()
 }
 
 fn read_bounded(source: impl Read) -> std::io::Result<Vec<u8>> {

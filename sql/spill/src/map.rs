@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// A short key lies inside the tree's node, so a search follows no pointer for it.
-pub type Key = SmallVec<[u8; 32]>;
+pub type Key = SmallVec<u8, 32>;
 pub type Value = Arc<[u8]>;
 
 /// A page ends at this many entries, or after the entry that passes [`PAGE_BYTES`].

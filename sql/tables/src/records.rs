@@ -148,7 +148,7 @@ pub fn restore(batch: &RecordBatch, visit: &mut dyn FnMut(i32, i64, &Record<'_>)
 fn bytes_of(text: &[u8], is_literal: bool) -> Cow<'_, [u8]> {
     let digit = |letter: u8| char::from(letter).to_digit(16).unwrap_or(0) as u8;
     match text.strip_prefix(b"\\x").filter(|_| !is_literal) {
-        Some(digits) => digits.chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect(),
+        Some(digits) => digits.as_chunks().0.iter().map(|&[high, low]| digit(high) << 4 | digit(low)).collect(),
         None => Cow::Borrowed(text),
     }
 }

@@ -7,7 +7,7 @@ use super::row::Field;
 use crate::fields::Fields;
 use crate::view::View;
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A unit's suffix, its number of milliseconds or bytes, and its name.
 pub type Unit = (&'static str, u64, Words);
@@ -37,7 +37,7 @@ pub fn with_units(form: Fields) -> Fields {
     Fields(form.0.iter().map(join).collect())
 }
 
-pub fn control(view: &View, field: &Field, units: &'static [Unit], value: &str, invalid: Option<&str>) -> Markup {
+pub fn control(view: &View, field: &Field, units: &'static [Unit], value: &str, invalid: Option<&str>) -> Html {
     let (number, unit) = split(units, value);
     let (_, usual) = split(units, field.example);
     html! { div.amount {

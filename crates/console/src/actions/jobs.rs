@@ -9,7 +9,7 @@ use crate::parts::table::Table;
 use crate::parts::{icon, outcomes, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::dead_letters::shapes::{JobWarning, StartedJob};
 use ops::admin::{AdminError, Result};
 use serde_json::{Value, json};
@@ -105,7 +105,7 @@ fn command(input: &Input, verb: &str) -> Option<String> {
     input.line(&format!("dead-letters {verb} --{}={{name}} {options}", kind(input)))
 }
 
-fn preview(view: &View, answer: Value) -> Result<Markup> {
+fn preview(view: &View, answer: Value) -> Result<Html> {
     let StartedJob { preview, .. } = serde_json::from_value(answer).map_err(|_| AdminError::wrong_reply())?;
     let table = Table::new(view, &preview.plan)
         .text(("Destination", "去向"), |it| text::maybe(it.destination.as_deref(), text::name))

@@ -38,7 +38,7 @@ use crate::parts::{self, icon, text};
 use crate::view::{Ask, View};
 use icondata_lu as lu;
 use input::{Fault, Input};
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::loss::Loss;
 use ops::admin::{AdminError, ErrorKind, Result};
 use ops::text::query::encoded;
@@ -73,22 +73,22 @@ fn find(id: &str) -> Option<&'static Action> {
 ///
 /// # Panics
 /// No action has this id, which is a bug.
-pub fn button(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
+pub fn button(view: &View, id: &str, fields: &[(&str, &str)]) -> Html {
     link(view, id, fields, false)
 }
 
 /// The link to a topic's form **Configure**, which opens with the topic's explicit settings.
-pub fn configure_topic(view: &View, topic: &ops::admin::topics::TopicAnswer) -> Markup {
+pub fn configure_topic(view: &View, topic: &ops::admin::topics::TopicAnswer) -> Html {
     let set = options::TOPIC.iter().filter_map(|it| Some((it.name, topic.settings.set.get(it.name)?.as_str())));
     button(view, "configure-topic", &Vec::from_iter([("name", topic.name.as_str())].into_iter().chain(set)))
 }
 
 /// Like [`button`], for the main action of a page.
-pub fn primary(view: &View, id: &str, fields: &[(&str, &str)]) -> Markup {
+pub fn primary(view: &View, id: &str, fields: &[(&str, &str)]) -> Html {
     link(view, id, fields, true)
 }
 
-fn link(view: &View, id: &str, fields: &[(&str, &str)], is_primary: bool) -> Markup {
+fn link(view: &View, id: &str, fields: &[(&str, &str)], is_primary: bool) -> Html {
     let action = find(id).expect("pages name only existing actions");
     html! { @if view.permits(action.operation, fields) {
         a.button.primary[is_primary].risky[action.risk == Risk::DestroysData] data-dialog
@@ -97,7 +97,7 @@ fn link(view: &View, id: &str, fields: &[(&str, &str)], is_primary: bool) -> Mar
 }
 
 /// Confirms the action that led to this page.
-pub fn notice(view: &View) -> Markup {
+pub fn notice(view: &View) -> Html {
     html! { @if let Some(action) = find(view.query.get("done")) {
         @let title = view.t(action.title);
         p.notice.good.toast role="status" { (icon(lu::LuCircleCheck)) (say!(view, "Done: {title}", "已完成：{title}")) }
@@ -257,7 +257,7 @@ fn next_page(input: &Input) -> String {
     input.view.link(page, &fields)
 }
 
-fn form(input: &Input, loss: Loss, fault: Option<&Fault>, preview: Markup) -> Markup {
+fn form(input: &Input, loss: Loss, fault: Option<&Fault>, preview: Html) -> Html {
     let Input { view, action, .. } = *input;
     let is_field = |name: &&&str| action.fields.iter().any(|field| field.name == **name);
     let subject = action.names.iter().chain(action.parameters).chain(&["name", "user"]).filter(|name| !is_field(name));
@@ -337,7 +337,7 @@ fn section_of(page: &str) -> &str {
     }
 }
 
-fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Markup {
+fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Html {
     let id = format!("field-{}", field.name);
     let note = format!("note-{}", field.name);
     let invalid = error.as_ref().map(|_| "true");
@@ -384,7 +384,7 @@ fn control(view: &View, field: &Field, value: &str, error: Option<String>) -> Ma
     } }
 }
 
-fn issued(input: &Input, secret: &str) -> Markup {
+fn issued(input: &Input, secret: &str) -> Html {
     let view = input.view;
     html! { div #action .card.form {
         h2 #action-title { (view.t(("Copy the secret now", "请立即复制密钥"))) }

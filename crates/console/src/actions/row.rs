@@ -7,7 +7,7 @@ use crate::parts::table::Table;
 use crate::parts::text;
 use crate::view::View;
 use crate::words::Words;
-use maud::Markup;
+use maud::Html;
 use ops::admin::offsets::Moves;
 use ops::admin::{AdminError, Result};
 use serde_json::Value;
@@ -44,7 +44,7 @@ pub struct Action {
     pub opens_with_preview: bool,
     /// The form asks a question, and can change nothing.
     pub only_previews: bool,
-    pub preview: fn(&View, Value) -> Result<Markup>,
+    pub preview: fn(&View, Value) -> Result<Html>,
     /// A list may run the action for several rows. The action then has no preview, and its answer shows nothing.
     pub takes_several: bool,
     /// The object belongs to no namespace.
@@ -151,7 +151,7 @@ impl Field {
 
 pub const NAME: Field = Field::text("name", ("Name", "名称")).required();
 
-fn moves(view: &View, answer: Value) -> Result<Markup> {
+fn moves(view: &View, answer: Value) -> Result<Html> {
     let Moves { moves } = serde_json::from_value(answer).map_err(|_| AdminError::wrong_reply())?;
     let table = Table::new(view, &moves)
         .text(("Topic", "主题"), |it| text::name(&it.topic))

@@ -5,7 +5,7 @@ use super::input::{Fault, Input};
 use super::row::{ACTION, Action, Control, Field, Risk};
 use crate::parts::difference;
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::schemas::read_reference;
 use ops::admin::schemas::shapes::SchemaOutcome;
 use ops::admin::{AdminError, Result};
@@ -142,7 +142,7 @@ fn offer(input: &Input) -> std::result::Result<Value, Fault> {
     Ok(json!({ "schema": input.get("schema"), "format": input.get("format"), "references": references }))
 }
 
-fn outcome(view: &View, answer: Value) -> Result<Markup> {
+fn outcome(view: &View, answer: Value) -> Result<Html> {
     let outcome: SchemaOutcome = serde_json::from_value(answer).map_err(|_| AdminError::wrong_reply())?;
     let fits = match outcome.version.map(|there| there.version) {
         Some(number) => say!(view, "Version {number} has this schema already.", "版本 {number} 已是此 Schema。"),

@@ -11,7 +11,7 @@ use crate::fields::Fields;
 use crate::parts::table::Table;
 use crate::parts::{self, text};
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::{AdminError, Result};
 use ops::text::query::encoded;
 use serde_json::Value;
@@ -31,10 +31,10 @@ impl<T> Table<'_, T> {
 }
 
 /// Returns the buttons and a checkbox for each object, unless the viewer may take none of the actions.
-fn controls(view: &View, ids: &[&str], objects: &[Vec<(&str, String)>]) -> Option<(Markup, Vec<Markup>)> {
+fn controls(view: &View, ids: &[&str], objects: &[Vec<(&str, String)>]) -> Option<(Html, Vec<Html>)> {
     let is_offered = |id: &&&str| {
         let mut addresses = objects.iter().map(|it| Vec::from_iter(it.iter().map(|(name, text)| (*name, &**text))));
-        addresses.any(|fields| !button(view, id, &fields).0.is_empty())
+        addresses.any(|fields| !button(view, id, &fields).into_string().is_empty())
     };
     let actions: Vec<_> = ids.iter().filter(is_offered).filter_map(|id| find(id)).collect();
     debug_assert!(actions.iter().all(|action| action.takes_several), "{ids:?}");
@@ -70,7 +70,7 @@ pub(super) fn read(view: &View, action: &Action) -> Result<Vec<Fields>> {
 }
 
 /// The names of the objects, as the requests will use them.
-pub(super) fn names(input: &Input) -> Markup {
+pub(super) fn names(input: &Input) -> Html {
     html! { @if !input.selected.is_empty() {
         p #selected .pairs { @for one in input.each() { (text::code(&label(&one))) } }
     } }

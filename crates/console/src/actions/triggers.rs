@@ -5,7 +5,7 @@ use super::input::{Fault, Input, quoted};
 use super::row::{ACTION, Action, Control, Field, NAME, Risk};
 use crate::parts::deliveries;
 use crate::view::View;
-use maud::Markup;
+use maud::Html;
 use ops::admin::events::shapes::{TestedEvents, TriggerTarget, TriggerTransform};
 use ops::admin::{AdminError, Fields, Result};
 use ops::text::moment::read_time;
@@ -176,7 +176,7 @@ fn replay(input: &Input) -> std::result::Result<Value, Fault> {
     Ok(json!({ "from_ms": from_ms.map_err(|why| Fault { field: Some("from"), error: AdminError::invalid(why) })? }))
 }
 
-fn preview(view: &View, answer: Value) -> Result<Markup> {
+fn preview(view: &View, answer: Value) -> Result<Html> {
     let TestedEvents { events } = serde_json::from_value(answer).map_err(|_| AdminError::wrong_reply())?;
     Ok(deliveries::tested(view, &events))
 }

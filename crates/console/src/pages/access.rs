@@ -10,7 +10,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::limits::Limits;
 use ops::admin::namespaces::Namespace;
@@ -135,11 +135,11 @@ pub async fn user(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("access", name, body).state(view.t(USER)).buttons(buttons))
 }
 
-fn badges(names: &[String]) -> Markup {
+fn badges(names: &[String]) -> Html {
     html! { @if names.is_empty() { (text::none()) } span.pairs { @for name in names { (parts::badge(name)) } } }
 }
 
-fn limits(limits: &Limits) -> Markup {
+fn limits(limits: &Limits) -> Html {
     parts::pairs(limits.iter().map(|(measure, amount)| (measure, amount.to_string())))
 }
 
@@ -228,7 +228,7 @@ fn namespaces<'a>(view: &'a View, rows: &'a [Namespace]) -> Table<'a, Namespace>
         .actions(|it| html! { @if it.name != "/" { (button(view, "delete-namespace", &[("name", &it.name)])) } })
 }
 
-fn definitions(view: &View) -> Markup {
+fn definitions(view: &View) -> Html {
     let sentence = (
         "The export has the whole configuration without any secret, as a file that you can keep in git.",
         "导出内容是不含任何密钥的完整配置，可以保存在 git 中。",
@@ -252,7 +252,7 @@ pub async fn download_definitions(view: &View<'_>) -> Result<Outcome> {
     Ok(Outcome::Download { name: "definitions.json".to_owned(), bytes })
 }
 
-async fn key_permissions(view: &View<'_>) -> Result<Markup> {
+async fn key_permissions(view: &View<'_>) -> Result<Html> {
     let rows: Vec<KeyPermission> = view.ask("key_permissions").with("limit", 1_000).rows().await?;
     let table = Table::new(view, &rows)
         .text(USER, |it| text::name(&it.user))
@@ -264,7 +264,7 @@ async fn key_permissions(view: &View<'_>) -> Result<Markup> {
     Ok(table.card_with(("Key permissions", "路由键权限"), button(view, "set-key-permission", &[]), nothing))
 }
 
-async fn operator_policies(view: &View<'_>) -> Result<Markup> {
+async fn operator_policies(view: &View<'_>) -> Result<Html> {
     let rows: Vec<Policy> = view.ask("policies").with("operator", true).with("limit", 1_000).rows().await?;
     let set = button(view, "set-policy", &[("operator", "true")]);
     let nothing =

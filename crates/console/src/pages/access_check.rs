@@ -5,12 +5,12 @@ use crate::actions::{RESOURCES, RULE_ACTIONS, button};
 use crate::parts::query_form::{self, Entry};
 use crate::parts::{self, Tone, text};
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::access_checks::{AccessAnswer, Ground};
 use serde_json::{Map, Value};
 
-pub async fn show(view: &View<'_>) -> Markup {
+pub async fn show(view: &View<'_>) -> Html {
     let actions: Vec<&str> = RULE_ACTIONS.into_iter().filter(|action| *action != "all").collect();
     let entries = [
         Entry::text("user", ("User", "用户"), "billing"),
@@ -26,7 +26,7 @@ pub async fn show(view: &View<'_>) -> Markup {
     query_form::card(view, ("May this user do that?", "该用户能否执行此操作？"), &entries, ("Check", "检查"), answer)
 }
 
-async fn answer(view: &View<'_>, entries: &[Entry<'_>]) -> Result<Markup> {
+async fn answer(view: &View<'_>, entries: &[Entry<'_>]) -> Result<Html> {
     let given = entries.iter().map(|entry| (entry.name, view.query.get(entry.name)));
     let given: Vec<_> = given.filter(|(name, value)| !value.is_empty() || *name == "user").collect();
     let body: Map<_, _> = given.iter().map(|(name, value)| ((*name).to_owned(), Value::from(*value))).collect();

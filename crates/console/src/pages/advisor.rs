@@ -10,7 +10,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::advisor::{Advice, Code, Finding, Gap, Object, ObjectKind, Severity, Unchecked, word};
 use ops::alerts::HealthWord;
@@ -57,7 +57,7 @@ fn look(severity: Severity) -> (Tone, Words) {
 }
 
 /// The findings of one code, of which there is at least one.
-fn check(view: &View, findings: &[Finding], omitted: Option<u64>) -> Markup {
+fn check(view: &View, findings: &[Finding], omitted: Option<u64>) -> Html {
     let Finding { code, severity, remedy, .. } = &findings[0];
     let (title, chinese_remedy) = words(*code);
     let (tone, urgency) = look(*severity);
@@ -82,7 +82,7 @@ fn check(view: &View, findings: &[Finding], omitted: Option<u64>) -> Markup {
     parts::card(view.t(title), aside, body)
 }
 
-fn subject(view: &View, object: &Object) -> Markup {
+fn subject(view: &View, object: &Object) -> Html {
     let name = ("name", object.name.as_str());
     let id = object.connection_id.map(|id| id.to_string());
     let address = match (object.kind, &id) {
@@ -121,7 +121,7 @@ fn subject(view: &View, object: &Object) -> Markup {
 }
 
 /// The form that does the same as the finding's command, if the console has one.
-fn action(view: &View, finding: &Finding) -> Markup {
+fn action(view: &View, finding: &Finding) -> Html {
     let Finding { object, stats, .. } = finding;
     let this = ("name", object.name.as_str());
     let topic = ("name", object.topic.as_deref().unwrap_or(&object.name));
@@ -143,7 +143,7 @@ fn action(view: &View, finding: &Finding) -> Markup {
     }
 }
 
-fn unchecked(view: &View, all: &[Unchecked]) -> Markup {
+fn unchecked(view: &View, all: &[Unchecked]) -> Html {
     let gaps = all.chunk_by(|one, other| one.gap == other.gap).map(|alike| {
         let why = match alike[0].gap {
             Gap::Unavailable => ("A shard or a node did not answer", "分片或节点没有响应"),

@@ -8,7 +8,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::alerts::AlertChannel;
 use ops::alerts::{Alert, AlertRule, AlertSeries, AlertSeverity, AlertSilence, AlertState, ObjectKind, built_in_rules};
@@ -94,7 +94,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
 }
 
 /// Warns above the firing alerts if nobody may hear of them.
-async fn problem(view: &View<'_>, tab: &str) -> Markup {
+async fn problem(view: &View<'_>, tab: &str) -> Html {
     if tab != "firing" || !view.backend.allows("alert_channels") {
         return html! {};
     }
@@ -157,7 +157,7 @@ pub fn firing<'a>(view: &'a View, alerts: &'a [Alert]) -> Table<'a, Alert> {
     })
 }
 
-fn object(view: &View, alert: &Alert) -> Markup {
+fn object(view: &View, alert: &Alert) -> Html {
     let (kind, page) = match alert.kind {
         ObjectKind::Group => (("Group", "消费组"), "group"),
         ObjectKind::Topic => (("Topic", "主题"), "topic"),
@@ -184,7 +184,7 @@ fn object(view: &View, alert: &Alert) -> Markup {
     }
 }
 
-fn cause(view: &View, alert: &Alert) -> Markup {
+fn cause(view: &View, alert: &Alert) -> Html {
     html! { div.wraps {
         (detail(view, alert))
         @if let Some(words) = &alert.detail { " " span.muted lang="en" { (text::long(words)) } }
@@ -246,12 +246,12 @@ fn detail(view: &View, alert: &Alert) -> String {
     }
 }
 
-fn severity(view: &View, severity: AlertSeverity) -> Markup {
+fn severity(view: &View, severity: AlertSeverity) -> Html {
     let word = if severity == AlertSeverity::Critical { ("Critical", "严重") } else { ("Warning", "警告") };
     parts::state(parts::severity_tone(severity), view.t(word))
 }
 
-fn objects(view: &View, pattern: &str, namespace: Option<&String>) -> Markup {
+fn objects(view: &View, pattern: &str, namespace: Option<&String>) -> Html {
     html! {
         @if pattern == "*" { span.muted { (view.t(("All", "全部"))) } } @else { (text::code(pattern)) }
         @if let Some(namespace) = namespace { " " (parts::badge(namespace)) }

@@ -7,7 +7,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::audit::AuditEntry;
 
@@ -57,7 +57,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("audit", view.t(("Audit", "审计")), body).state(view.t(sentence)))
 }
 
-fn who(view: &View, entry: &AuditEntry) -> Markup {
+fn who(view: &View, entry: &AuditEntry) -> Html {
     let link = |name: &str| html! { a href=(view.here(&[("q", name)])) { (text::name(name)) } };
     html! { div.lines {
         (text::maybe(entry.user.as_deref(), link))
@@ -65,7 +65,7 @@ fn who(view: &View, entry: &AuditEntry) -> Markup {
     } }
 }
 
-fn object(view: &View, entry: &AuditEntry) -> Markup {
+fn object(view: &View, entry: &AuditEntry) -> Html {
     let node = entry.node;
     html! { div.lines {
         span.wraps { (text::name(&entry.object)) }
@@ -77,7 +77,7 @@ fn object(view: &View, entry: &AuditEntry) -> Markup {
 }
 
 /// The action is a line of the log, and stays English.
-fn action(view: &View, entry: &AuditEntry) -> Markup {
+fn action(view: &View, entry: &AuditEntry) -> Html {
     let count = text::grouped(entry.count);
     let value = |value: &Option<String>| text::maybe(value.as_deref(), |it| html! { code { (text::long(it)) } });
     html! { div.lines.prose {
@@ -91,7 +91,7 @@ fn action(view: &View, entry: &AuditEntry) -> Markup {
     } }
 }
 
-fn result(view: &View, entry: &AuditEntry) -> Markup {
+fn result(view: &View, entry: &AuditEntry) -> Html {
     let (tone, word) = match entry.result.as_str() {
         "done" => (Tone::Good, ("Done", "成功")),
         "refused" => (Tone::Warn, ("Refused", "已拒绝")),

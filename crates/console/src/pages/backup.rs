@@ -4,11 +4,11 @@
 use crate::parts::{self, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::api::shapes::NodeAnswer;
 
 /// Empty outside a cluster.
-pub fn card(view: &View, own: &NodeAnswer) -> Markup {
+pub fn card(view: &View, own: &NodeAnswer) -> Html {
     let Some(backup) = &own.storage.backup else { return html! {} };
     let source = match (&own.storage.replication, &own.storage.bucket) {
         (all, Some(bucket)) if all.is_replicated() => {

@@ -8,7 +8,7 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::{DEFAULT_NAMESPACE, View};
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::balancer::shapes::{LoadForecast, PartitionBalancer, PlanCause, PlanPreview, PlanStep};
 use ops::admin::balancer::shapes::{RecordedMove, ShardLoads, StepState};
@@ -36,7 +36,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
     Ok(screen.state(parts::state(tone, view.t(words))).buttons(buttons))
 }
 
-fn preview(view: &View, mut plan: PlanPreview) -> Markup {
+fn preview(view: &View, mut plan: PlanPreview) -> Html {
     let mut shards_title = ("Load of the shards", "分片负载");
     if plan.shards.len() > SHARDS_MAX {
         plan.shards.sort_by_key(|it| std::cmp::Reverse(it.load));
@@ -57,7 +57,7 @@ fn preview(view: &View, mut plan: PlanPreview) -> Markup {
     }
 }
 
-fn loads(view: &View, title: Words, noun: Words, rows: &[LoadForecast]) -> Markup {
+fn loads(view: &View, title: Words, noun: Words, rows: &[LoadForecast]) -> Html {
     let peak = rows.iter().map(|it| it.load.max(it.load_after)).max().unwrap_or(0);
     let table = Table::new(view, rows)
         .text(noun, |it| html! { b { (it.id) } })
@@ -68,7 +68,7 @@ fn loads(view: &View, title: Words, noun: Words, rows: &[LoadForecast]) -> Marku
     parts::card(view.t(title), html! {}, html! { (table) })
 }
 
-fn history(view: &View, moves: &[RecordedMove]) -> Markup {
+fn history(view: &View, moves: &[RecordedMove]) -> Html {
     let list = view.page_of(moves.iter().collect(), "topic", |it| {
         let mut cells = serde_json::json!(it);
         cells["from_load_after"] = it.after.map(|loads| loads.from).into();
@@ -101,7 +101,7 @@ fn history(view: &View, moves: &[RecordedMove]) -> Markup {
     table.titled_listing(&list, title, html! {}, ("No partition has moved yet.", "还没有分区迁移过。"))
 }
 
-fn partition(step: &PlanStep) -> Markup {
+fn partition(step: &PlanStep) -> Html {
     html! {
         (text::name(&format!("{}-{}", step.topic, step.partition)))
         @if step.namespace != DEFAULT_NAMESPACE { " " (parts::badge(&text::short(&step.namespace))) }
@@ -117,7 +117,7 @@ fn cause(cause: PlanCause) -> Words {
     }
 }
 
-fn state(view: &View, recorded: &RecordedMove) -> Markup {
+fn state(view: &View, recorded: &RecordedMove) -> Html {
     let (tone, words) = match recorded.state {
         StepState::Waiting => (Tone::Idle, ("Waiting", "等待中")),
         StepState::Moving => (Tone::Warn, ("Moving", "迁移中")),

@@ -9,7 +9,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::connections::{ClientStats, Connection, ConnectionState};
 use ops::admin::messages::Payload;
@@ -168,7 +168,7 @@ pub async fn session(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("clients", &it.client_id, body).state(html! { (parts::protocol("mqtt")) (state) }).buttons(end))
 }
 
-async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
+async fn connections(view: &View<'_>, nothing: Html) -> Result<Html> {
     let list = view.ask("connections").page_named::<Connection>("client_name|name|user|software").await?;
     let page = |it: &Connection| view.link("connection", &[("name", &it.id.to_string())]);
     let is_spread = list.rows.iter().any(|it| it.node != 0);
@@ -199,7 +199,7 @@ async fn connections(view: &View<'_>, nothing: Markup) -> Result<Markup> {
         .listing(&list, nothing))
 }
 
-async fn sessions(view: &View<'_>, nothing: Markup) -> Result<Markup> {
+async fn sessions(view: &View<'_>, nothing: Html) -> Result<Html> {
     let list = view.ask("mqtt_sessions").page::<Session>().await?;
     Ok(Table::new(view, &list.rows)
         .text(("Client id", "客户端 ID"), |it| parts::object(view, "session", &it.client_id))
@@ -218,7 +218,7 @@ async fn sessions(view: &View<'_>, nothing: Markup) -> Result<Markup> {
         .listing(&list, nothing))
 }
 
-async fn retained(view: &View<'_>, nothing: Markup) -> Result<Markup> {
+async fn retained(view: &View<'_>, nothing: Html) -> Result<Html> {
     let list = view.ask("mqtt_retained").passing("q", "filter").page::<Retained>().await?;
     Ok(Table::new(view, &list.rows)
         .text(("Topic", "主题"), |it| text::name(&it.topic))
@@ -237,7 +237,7 @@ async fn retained(view: &View<'_>, nothing: Markup) -> Result<Markup> {
 }
 
 /// Shows only the habits that the connection's protocol and role give a meaning.
-fn client_stats(view: &View, client_stats: &ClientStats) -> Markup {
+fn client_stats(view: &View, client_stats: &ClientStats) -> Html {
     let mut details = Vec::new();
     if client_stats.batches > 0 {
         details.extend([
@@ -265,7 +265,7 @@ fn client_stats(view: &View, client_stats: &ClientStats) -> Markup {
     html! { @if !details.is_empty() { (parts::details(view, ("Habits", "使用方式"), details)) } }
 }
 
-fn flow_state(view: &View, connection: &Connection) -> Markup {
+fn flow_state(view: &View, connection: &Connection) -> Html {
     match connection.state() {
         ConnectionState::Blocked => parts::state(Tone::Warn, view.t(("Blocked", "已阻塞"))),
         ConnectionState::Throttled => parts::state(Tone::Warn, view.t(("Throttled", "限流中"))),
@@ -273,7 +273,7 @@ fn flow_state(view: &View, connection: &Connection) -> Markup {
     }
 }
 
-fn presence(view: &View, session: &Session) -> Markup {
+fn presence(view: &View, session: &Session) -> Html {
     match session.connected {
         true => parts::state(Tone::Good, view.t(("Online", "在线"))),
         false => parts::state(Tone::Idle, view.t(("Offline", "离线"))),

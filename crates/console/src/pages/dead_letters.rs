@@ -9,7 +9,7 @@ use crate::parts::{self, Tone, icon, outcomes, text};
 use crate::view::{List, View};
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::dead_letters::shapes::{
     DeadLetter, DeadLetters, Job, JobKind, JobOutcome, JobResult, JobState, LetterSource, LetterSources, SourceKind,
@@ -180,7 +180,7 @@ pub async fn job(view: &View<'_>) -> Result<Screen> {
 }
 
 /// Leads from a queue's own page to its dead letters. Nothing appears without readable dead letters.
-pub async fn pointer(view: &View<'_>, name: &str) -> Markup {
+pub async fn pointer(view: &View<'_>, name: &str) -> Html {
     let kind = SourceKind::Queue;
     let Ok(Some(source)) = summary(view, kind, name).await else { return html! {} };
     let total = text::grouped(source.count);
@@ -208,16 +208,16 @@ fn fields(kind: SourceKind, name: &str) -> [(&str, &str); 2] {
     [("name", name), ("kind", word(kind))]
 }
 
-fn source_link(view: &View, kind: SourceKind, name: &str) -> Markup {
+fn source_link(view: &View, kind: SourceKind, name: &str) -> Html {
     html! { a href=(view.link("letters", &fields(kind, name))) { (text::name(name)) } }
 }
 
 /// A queue's dead letters have no protocol, because AMQP, SQS, triggers and webhooks share one form.
-fn kind_badge(view: &View, source: &LetterSource) -> Markup {
+fn kind_badge(view: &View, source: &LetterSource) -> Html {
     source.protocol.as_deref().map_or_else(|| parts::badge(view.t(("Queue", "队列"))), parts::protocol)
 }
 
-fn count(view: &View, source: &LetterSource, count: u64) -> Markup {
+fn count(view: &View, source: &LetterSource, count: u64) -> Html {
     html! {
         @if let Some(size) = source.sample_count { span title=(outcomes::estimate(view, size)) { "≈ " } }
         (text::count(count))
@@ -230,7 +230,7 @@ fn by_count(source: &LetterSource) -> impl Iterator<Item = (&str, u64)> {
     reasons.into_iter()
 }
 
-pub fn reason_word(view: &View, reason: &str) -> Markup {
+pub fn reason_word(view: &View, reason: &str) -> Html {
     let words = match reason {
         "rejected" => ("Rejected", "被拒绝"),
         "expired" => ("Expired", "已过期"),
@@ -244,7 +244,7 @@ pub fn reason_word(view: &View, reason: &str) -> Markup {
     html! { (view.t(words)) }
 }
 
-fn reasons(view: &View, source: &LetterSource) -> Markup {
+fn reasons(view: &View, source: &LetterSource) -> Html {
     let rows: Vec<_> = by_count(source).take(REASONS_MAX).collect();
     let table = Table::new(view, &rows)
         .text(("Reason", "原因"), |it| html! { a href=(view.here(&[("reason", it.0)])) { (reason_word(view, it.0)) } })
@@ -258,8 +258,8 @@ fn reasons(view: &View, source: &LetterSource) -> Markup {
 /// The fields of an address that name one letter.
 type LetterAddress<'a> = &'a [(&'a str, &'a str)];
 
-fn letter_table(view: &View, kind: SourceKind, name: &str, letters: &[DeadLetter]) -> Markup {
-    let place = |letter: &DeadLetter, show: &dyn Fn(LetterAddress) -> Markup| {
+fn letter_table(view: &View, kind: SourceKind, name: &str, letters: &[DeadLetter]) -> Html {
+    let place = |letter: &DeadLetter, show: &dyn Fn(LetterAddress) -> Html| {
         let partition = letter.partition.to_string();
         let offset = letter.offset.to_string();
         let place = [("offset", offset.as_str()), ("partition", partition.as_str())];
@@ -295,7 +295,7 @@ fn kind_words(kind: JobKind) -> Words {
     }
 }
 
-fn job_source(view: &View, job: &Job) -> Markup {
+fn job_source(view: &View, job: &Job) -> Html {
     match &job.to {
         Some(to) => {
             html! { span { (parts::object(view, "queue", &job.source)) " → " (parts::object(view, "queue", to)) } }
@@ -304,7 +304,7 @@ fn job_source(view: &View, job: &Job) -> Markup {
     }
 }
 
-fn job_state(view: &View, job: &Job) -> Markup {
+fn job_state(view: &View, job: &Job) -> Html {
     let (tone, words) = match job.state {
         JobState::Running if job.error.is_some() => (Tone::Warn, ("Waiting", "等待中")),
         JobState::Running => (Tone::Idle, ("Running", "运行中")),
@@ -323,15 +323,15 @@ fn whole(job: &Job) -> u64 {
     if job.state == JobState::Done { job.finished_count } else { job.expected_count.max(job.finished_count) }
 }
 
-fn progress(job: &Job) -> Markup {
+fn progress(job: &Job) -> Html {
     parts::bar(job.finished_count, whole(job))
 }
 
-fn fraction(job: &Job) -> Markup {
+fn fraction(job: &Job) -> Html {
     html! { span.muted { (text::grouped(job.finished_count)) " / " (text::grouped(whole(job))) } }
 }
 
-fn job_table(view: &View, jobs: &List<Job>) -> Markup {
+fn job_table(view: &View, jobs: &List<Job>) -> Html {
     let table = Table::new(view, &jobs.rows)
         .text(("Job", "任务"), |it| {
             let address = view.link("job", &[("name", &it.id.to_string())]);

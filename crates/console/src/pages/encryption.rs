@@ -6,11 +6,11 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::encryption::{Encryption, EncryptionWord};
 
-pub async fn card(view: &View<'_>) -> Result<Markup> {
+pub async fn card(view: &View<'_>) -> Result<Html> {
     let Encryption { state, nodes, .. } = view.ask("encryption").get().await?;
     let title = view.t(("Encryption at rest", "静态加密"));
     let state = match state {
@@ -29,7 +29,7 @@ pub async fn card(view: &View<'_>) -> Result<Markup> {
     Ok(parts::card(title, html! { div { (state) " " (button(view, "rotate-keys", &[])) } }, html! { (table) }))
 }
 
-fn offer(view: &View<'_>) -> Markup {
+fn offer(view: &View<'_>) -> Html {
     let sentence = (
         "A new broker can encrypt every file and object, so that a stolen disk, bucket or backup reveals nothing.",
         "新建的 broker 可以加密所有文件和对象，磁盘、存储桶或备份被盗也不会泄露数据。",

@@ -9,7 +9,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::groups::{CommittedShape, GroupAnswer, GroupSummary, MemberShape, Unfinished};
 use ops::admin::history::History;
@@ -97,21 +97,21 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("groups", name, body).state(sentence).buttons(buttons))
 }
 
-pub fn link(view: &View, group: &GroupSummary) -> Markup {
+pub fn link(view: &View, group: &GroupSummary) -> Html {
     let address = view.link("group", &[("name", &group.group_id), ("protocol", &group.protocol)]);
     html! { a href=(address) { (text::name(&group.group_id)) } }
 }
 
 /// The age of the oldest unread record.
-fn age(view: &View, seconds: u64, is_minimum: bool) -> Markup {
+fn age(view: &View, seconds: u64, is_minimum: bool) -> Html {
     html! { span.muted[seconds == 0] { @if is_minimum { "≥ " } (text::duration(view, seconds * 1000)) } }
 }
 
-fn kind(protocol: &str, group_type: &str) -> Markup {
+fn kind(protocol: &str, group_type: &str) -> Html {
     html! { span.pairs { (parts::protocol(protocol)) @if group_type != protocol { (parts::badge(group_type)) } } }
 }
 
-fn state(view: &View, state: &str, lag: u64) -> Markup {
+fn state(view: &View, state: &str, lag: u64) -> Html {
     let (tone, word) = match state {
         "Stable" => (Tone::Good, ("Stable", "稳定")),
         "Empty" if lag > 0 => (Tone::Warn, ("No members", "无成员")),
@@ -144,7 +144,7 @@ fn diagnosis(view: &View, group: &GroupAnswer) -> String {
     }
 }
 
-fn offsets(view: &View, group: &GroupAnswer) -> Markup {
+fn offsets(view: &View, group: &GroupAnswer) -> Html {
     let mut readers = HashMap::new();
     for member in &group.members {
         for (topic, partitions) in &member.assigned {
@@ -200,7 +200,7 @@ fn offsets(view: &View, group: &GroupAnswer) -> Markup {
         )
 }
 
-fn members(view: &View, group: &GroupAnswer) -> Markup {
+fn members(view: &View, group: &GroupAnswer) -> Html {
     let numbers = |partitions: &[i32]| partitions.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let is_assigned = group.members.iter().any(|it| !it.assigned.is_empty());
     let is_shared = group.unfinished.is_some();
@@ -236,7 +236,7 @@ fn members(view: &View, group: &GroupAnswer) -> Markup {
         .titled_listing(&list, MEMBERS, html! {}, ("No consumer has joined the group.", "没有消费者加入该消费组。"))
 }
 
-fn no_leases(view: &View) -> Markup {
+fn no_leases(view: &View) -> Html {
     let sentence = (
         "Each member holds whole partitions, and retries by itself from its last commit. A share group leases records.",
         "每个成员持有整个分区，并从上次提交的位点自行重试。共享消费组才会逐条租用消息。",
@@ -245,7 +245,7 @@ fn no_leases(view: &View) -> Markup {
     html! { section.card { (parts::nothing(view, lu::LuUsers, title, sentence, html! {})) } }
 }
 
-fn leases(view: &View, unfinished: &Unfinished) -> Markup {
+fn leases(view: &View, unfinished: &Unfinished) -> Html {
     let topic = &unfinished.dead_letter_topic;
     let dead = if topic.is_empty() { text::none() } else { parts::object(view, "topic", topic) };
     let details = vec![

@@ -5,13 +5,13 @@ use super::alerts;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::alerts::{ClusterHealth, HealthWord};
 
 /// A page shows this many conditions, and counts the rest.
 const CONDITIONS_MAX: usize = 8;
 
-pub fn verdict(view: &View, state: HealthWord) -> Markup {
+pub fn verdict(view: &View, state: HealthWord) -> Html {
     let (tone, words) = match state {
         HealthWord::Well => (Tone::Good, ("The broker is well", "运行正常")),
         HealthWord::Warning => (Tone::Warn, ("The broker needs a look", "需要关注")),
@@ -21,7 +21,7 @@ pub fn verdict(view: &View, state: HealthWord) -> Markup {
     parts::state(tone, view.t(words))
 }
 
-pub fn conditions(view: &View, health: &ClusterHealth) -> Markup {
+pub fn conditions(view: &View, health: &ClusterHealth) -> Html {
     if health.conditions.is_empty() && health.hidden_count == 0 {
         return html! {};
     }
@@ -37,7 +37,7 @@ pub fn conditions(view: &View, health: &ClusterHealth) -> Markup {
     parts::card(view.t(("Needs attention", "需要处理")), all, body)
 }
 
-pub fn other_clusters(view: &View) -> Markup {
+pub fn other_clusters(view: &View) -> Html {
     let others: Vec<_> = view.clusters.iter().filter(|it| it.name != view.cluster_name).collect();
     let table = Table::new(view, &others)
         .text(("Cluster", "集群"), |it| html! { a href=(it.url) rel="noreferrer" { (text::name(&it.name)) } })

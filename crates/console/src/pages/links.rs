@@ -11,7 +11,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::{DEFAULT_NAMESPACE, View};
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::links::shapes::LinkIncidentKind;
 use ops::admin::links::shapes::{Link, LinkDirection, LinkKind, LinkRecord, LinkState, Site, SiteRole};
@@ -134,7 +134,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("links", &it.name, body).state(line).buttons(buttons))
 }
 
-fn incidents(view: &View, link: &Link) -> Markup {
+fn incidents(view: &View, link: &Link) -> Html {
     let up_to = link.open_incidents().last().map(|last| last.id.to_string());
     let accept = html! {
         @if let Some(up_to) = &up_to {
@@ -160,7 +160,7 @@ fn incidents(view: &View, link: &Link) -> Markup {
 }
 
 /// Lists only the failed comparisons, if there are any.
-async fn verification(view: &View<'_>, it: &LinkVerification) -> Result<Markup> {
+async fn verification(view: &View<'_>, it: &LinkVerification) -> Result<Html> {
     let has_failed = it.differs + it.unknown + it.behind > 0;
     let mut page: LinkComparisons =
         view.ask("link_comparisons").name(view.name()).with("failed", has_failed).get().await?;
@@ -204,7 +204,7 @@ async fn verification(view: &View<'_>, it: &LinkVerification) -> Result<Markup> 
 }
 
 /// The broker's own sentences have no translation.
-fn english(sentence: &str) -> Markup {
+fn english(sentence: &str) -> Html {
     html! { span.wraps lang="en" { (sentence) } }
 }
 
@@ -217,14 +217,14 @@ fn records<'a>(view: &'a View<'a>, rows: &'a [LinkRecord]) -> Table<'a, LinkReco
         .text(("Reason", "原因"), |record| &record.reason)
 }
 
-fn skip_button(view: &View, link: &Link, record: &LinkRecord) -> Markup {
+fn skip_button(view: &View, link: &Link, record: &LinkRecord) -> Html {
     let partition = record.partition.to_string();
     let offset = record.offset.to_string();
     let fields = [("name", &*link.name), ("topic", &record.topic), ("partition", &partition), ("offset", &offset)];
     button(view, "skip-link-record", &fields)
 }
 
-fn badge(view: &View, state: LinkState) -> Markup {
+fn badge(view: &View, state: LinkState) -> Html {
     let (tone, word) = match state {
         LinkState::Split => (Tone::Bad, ("Diverged", "站点已分叉")),
         LinkState::Broken => (Tone::Bad, ("Broken", "已中断")),
@@ -262,26 +262,26 @@ fn role(role: SiteRole) -> (Tone, Words) {
     }
 }
 
-fn site_status(view: &View, of: SiteRole, term: u64) -> Markup {
+fn site_status(view: &View, of: SiteRole, term: u64) -> Html {
     let (tone, word) = role(of);
     html! { (parts::state(tone, view.t(word))) " " (say!(view, "in term {term}", "第 {term} 任期")) }
 }
 
-fn lag(view: &View, it: &Link) -> Markup {
+fn lag(view: &View, it: &Link) -> Html {
     text::maybe(it.lag_ms, |ms| match ms {
         ..10_000 => html! { (format!("{:.1} {}", ms as f64 / 1e3, view.t(("s", "秒")))) },
         _ => html! { (text::duration(view, ms)) },
     })
 }
 
-fn other_side(view: &View, it: &Link) -> Markup {
+fn other_side(view: &View, it: &Link) -> Html {
     match &it.definition.addresses {
         Some(addresses) => text::code(&addresses.join(", ")),
         None => html! { span.muted { (view.t(("Dials this site", "由对端发起连接"))) } },
     }
 }
 
-fn notices(view: &View, it: &Link) -> Markup {
+fn notices(view: &View, it: &Link) -> Html {
     let problem = match it.state {
         LinkState::Split => ("The sites have diverged. Choose one home:", "两个站点已分叉，请选定一个主站点："),
         _ => ("The link does not work, and keeps trying:", "链接不可用，正在重试："),
@@ -298,8 +298,8 @@ fn notices(view: &View, it: &Link) -> Markup {
     }
 }
 
-fn diagram(view: &View, it: &Link) -> Markup {
-    let note = |of: Option<SiteRole>, term: Option<u64>, otherwise: Markup| {
+fn diagram(view: &View, it: &Link) -> Html {
+    let note = |of: Option<SiteRole>, term: Option<u64>, otherwise: Html| {
         of.zip(term).map_or(otherwise, |(of, term)| {
             html! { (view.t(role(of).1)) " · " (say!(view, "term {term}", "第 {term} 任期")) }
         })
@@ -320,7 +320,7 @@ fn diagram(view: &View, it: &Link) -> Markup {
     parts::flow(view, (from, ("No source", "没有来源")), centre, (to, ("No target", "没有目标")))
 }
 
-fn settings(view: &View, it: &Link) -> Markup {
+fn settings(view: &View, it: &Link) -> Html {
     let given = &it.definition;
     let names = |all: &Option<Vec<String>>| all.as_ref().map(text::names);
     let name = |one: &Option<String>| one.as_deref().map(text::name);
@@ -360,7 +360,7 @@ fn settings(view: &View, it: &Link) -> Markup {
     )
 }
 
-async fn orphans(view: &View<'_>, site: &Site) -> Result<Markup> {
+async fn orphans(view: &View<'_>, site: &Site) -> Result<Html> {
     let sets: Vec<OrphanSet> = view.ask("orphans").rows().await?;
     let namespace = match view.namespace.as_str() {
         DEFAULT_NAMESPACE => String::new(),

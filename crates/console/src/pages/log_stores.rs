@@ -5,12 +5,12 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::log_stores::{LogStoreWord, LogStores, LogStoresWord};
 
 const TITLE: Words = ("Log stores", "日志存储");
 
-pub fn card(view: &View, all: &LogStores) -> Markup {
+pub fn card(view: &View, all: &LogStores) -> Html {
     let Some((tone, verdict)) = verdict(all) else {
         let sentence = (
             "Each acknowledgement waits for the bucket. Name a fast store in bucket.log_url to shorten that wait.",

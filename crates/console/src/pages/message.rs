@@ -9,7 +9,7 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, icon, payload, text};
 use crate::view::{Ask, Outcome, View};
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::dead_letters::shapes::DeadLetter;
 use ops::admin::inspect::{GroupStatus, LetterPlace, MessageAnswer, Status};
@@ -95,7 +95,7 @@ pub async fn download(view: &View<'_>) -> Result<Outcome> {
     Ok(Outcome::Download { name, bytes: message.value.map(|value| value.to_bytes()).unwrap_or_default() })
 }
 
-pub fn state(view: &View, state: MessageState) -> Markup {
+pub fn state(view: &View, state: MessageState) -> Html {
     let (tone, word) = match state {
         MessageState::Ready => (Tone::Idle, ("Ready", "待消费")),
         MessageState::Delivered => (Tone::Good, ("Delivered", "未确认")),
@@ -116,7 +116,7 @@ pub fn ask<'a>(view: &'a View<'a>) -> Ask<'a> {
     ask.name(name).name(view.query.get("offset"))
 }
 
-fn body_card(view: &View, payload: Option<&Payload>) -> Markup {
+fn body_card(view: &View, payload: Option<&Payload>) -> Html {
     let title = view.t(("Body", "消息体"));
     let Some(payload) = payload.filter(|payload| payload.bytes > 0) else {
         let words = if payload.is_some() {
@@ -152,7 +152,7 @@ fn body_card(view: &View, payload: Option<&Payload>) -> Markup {
     parts::card(title, choices, html! { div.inside { (payload::body(view, payload, wanted.copied())) } })
 }
 
-fn position(view: &View, answer: &MessageAnswer) -> Markup {
+fn position(view: &View, answer: &MessageAnswer) -> Html {
     let message = &answer.message;
     let (kind, name) = source(view);
     let long = |value: &str| html! { code { bdi { (text::long(value)) } } };
@@ -183,7 +183,7 @@ fn position(view: &View, answer: &MessageAnswer) -> Markup {
     parts::details(view, ("Position", "位置"), details)
 }
 
-fn death(view: &View, letter: &DeadLetter) -> Markup {
+fn death(view: &View, letter: &DeadLetter) -> Html {
     let details = vec![
         (("Reason", "原因"), super::dead_letters::reason_word(view, &letter.reason)),
         (("Died", "失败时间"), text::time(view, letter.died_at_ms as i64)),
@@ -193,7 +193,7 @@ fn death(view: &View, letter: &DeadLetter) -> Markup {
     parts::details(view, ("Dead letter", "死信"), details)
 }
 
-fn given_up(view: &View, letter: &LetterPlace) -> Markup {
+fn given_up(view: &View, letter: &LetterPlace) -> Html {
     let partition = letter.partition.to_string();
     let offset = letter.offset.to_string();
     let address = view.link("message", &[("topic", &letter.topic), ("partition", &partition), ("offset", &offset)]);
@@ -203,7 +203,7 @@ fn given_up(view: &View, letter: &LetterPlace) -> Markup {
     }
 }
 
-fn groups(view: &View, answer: &MessageAnswer) -> Markup {
+fn groups(view: &View, answer: &MessageAnswer) -> Html {
     let link = |it: &GroupStatus| view.link("group", &[("name", &it.group_id), ("protocol", &it.protocol)]);
     let table = Table::new(view, &answer.groups)
         .text(("Group", "消费组"), |it| html! { a href=(link(it)) { (text::name(&it.group_id)) } })

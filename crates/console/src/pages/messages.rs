@@ -12,7 +12,7 @@ use crate::parts::{self, Tone, icon, payload, text};
 use crate::view::{DEFAULT_NAMESPACE, Outcome, View};
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::inspect::{Matches, MessageAnswer, Search, StoredMessage, Tailed, split_terms};
 use ops::admin::{AdminError, Result};
 use ops::text::moment::{read_time, write_rfc3339};
@@ -52,14 +52,14 @@ struct Named {
 }
 
 /// The link from an object's page to its live tail.
-pub fn tail_button(view: &View, kind: &str, name: &str) -> Markup {
+pub fn tail_button(view: &View, kind: &str, name: &str) -> Html {
     let address = view.link("messages", &[("tab", "tail"), ("kind", kind), ("name", name)]);
     html! { a.button href=(address) { (view.t(("Live tail", "实时查看"))) } }
 }
 
 /// The newest messages, for the page of a topic or a queue. Filters and further rows lead to this screen's own address,
 /// whose requests wait among the scans and so delay no administration.
-pub async fn tab(view: &View<'_>, kind: &'static str) -> Markup {
+pub async fn tab(view: &View<'_>, kind: &'static str) -> Html {
     let filters = Fields::default();
     let found = parts::or_failure(view, search(view, kind, &filters).await);
     let source = parts::hidden(&[("kind", kind), ("name", view.name())]);
@@ -134,7 +134,7 @@ pub async fn show(view: &View<'_>) -> Screen {
     Screen::new("messages", view.t(("Messages", "消息")), body).state(view.t(state)).live(false)
 }
 
-fn form(view: &View, tab: &str, source: Markup, fields: Markup) -> Markup {
+fn form(view: &View, tab: &str, source: Html, fields: Html) -> Html {
     html! {
         form.card.finder action="/console/messages" {
             (parts::hidden(&[("ns", &view.namespace), ("tab", tab)])) (source) (fields)
@@ -143,7 +143,7 @@ fn form(view: &View, tab: &str, source: Markup, fields: Markup) -> Markup {
     }
 }
 
-fn source_fields(view: &View, kinds: &[Kind], kind: &str, name: &str, names: &[String]) -> Markup {
+fn source_fields(view: &View, kinds: &[Kind], kind: &str, name: &str, names: &[String]) -> Html {
     html! {
         div.field {
             label for="kind" { (view.t(("Source", "来源"))) }
@@ -161,13 +161,13 @@ fn source_fields(view: &View, kinds: &[Kind], kind: &str, name: &str, names: &[S
     }
 }
 
-fn input(values: &Fields, id: &str, example: &str) -> Markup {
+fn input(values: &Fields, id: &str, example: &str) -> Html {
     html! {
         input id=(id) name=(id) value=(values.get(id)) placeholder=(example) autocomplete="off" spellcheck="false";
     }
 }
 
-fn tail_fields(view: &View) -> Markup {
+fn tail_fields(view: &View) -> Html {
     html! {
         div.field.named {
             label for="key" { (view.t(("Binding key, for an exchange", "绑定键（仅交换机）"))) }
@@ -177,7 +177,7 @@ fn tail_fields(view: &View) -> Markup {
     }
 }
 
-fn filter_fields(view: &View, kind: &str, filters: &Fields) -> Markup {
+fn filter_fields(view: &View, kind: &str, filters: &Fields) -> Html {
     let field = |id: &str, label: Words, example: &str| {
         html! { label for=(id) { (view.t(label)) } (input(filters, id, example)) }
     };
@@ -207,7 +207,7 @@ fn filter_fields(view: &View, kind: &str, filters: &Fields) -> Markup {
     }
 }
 
-fn invitation(view: &View, is_tail: bool) -> Markup {
+fn invitation(view: &View, is_tail: bool) -> Html {
     let (picture, title, sentence, line) = if is_tail {
         let sentence = (
             "Name a topic, a queue, an exchange or an MQTT filter. New messages appear as they arrive.",
@@ -242,7 +242,7 @@ fn request(view: &View, kind: &str, filters: &Fields) -> Result<Search> {
     Ok(Search { since_ms: time("since")?, until_ms: time("until")?, from_offset: number("from-offset")?, ..search })
 }
 
-async fn search(view: &View<'_>, kind: &'static str, filters: &Fields) -> Result<Markup> {
+async fn search(view: &View<'_>, kind: &'static str, filters: &Fields) -> Result<Html> {
     let earlier = filters.get("count").parse::<u64>().unwrap_or(0);
     let limit = MATCHES_MAX - earlier % MATCHES_MAX;
     let request = Search {
@@ -308,7 +308,7 @@ async fn search(view: &View<'_>, kind: &'static str, filters: &Fields) -> Result
     })
 }
 
-async fn tail(view: &View<'_>, kind: &'static str) -> Result<Markup> {
+async fn tail(view: &View<'_>, kind: &'static str) -> Result<Html> {
     let key = Some(view.query.get("key")).filter(|key| !key.is_empty() && kind == "exchange");
     let body = json!({
         kind: view.name(), "key": key, "last": EARLIER_COUNT, "value_bytes_max": PREVIEW_BYTES,
@@ -346,14 +346,14 @@ fn command_start(view: &View, verb: &str, kind: &str) -> String {
 }
 
 /// The script follows `next` after `after_ms`, and then shows the stop button in place of the link.
-fn controls(view: &View, next: &str, after_ms: Option<u32>) -> Markup {
+fn controls(view: &View, next: &str, after_ms: Option<u32>) -> Html {
     html! { div.buttons {
         a #more .button href=(next) data-after=[after_ms] { (icon(lu::LuPlay)) (view.t(("Continue", "继续"))) }
         button #stop .button type="button" hidden { (icon(lu::LuSquare)) (view.t(("Stop", "停止"))) }
     } }
 }
 
-fn feed(view: &View, kind: &str, progress: Markup, rows: &[StoredMessage], is_tail: bool, nothing: Markup) -> Markup {
+fn feed(view: &View, kind: &str, progress: Html, rows: &[StoredMessage], is_tail: bool, nothing: Html) -> Html {
     let third = if kind == "queue" { ("State", "状态") } else { ("Protocol", "协议") };
     let titles = [("Position", "位置"), ("Time", "时间"), third, ("Key", "键"), ("Body", "内容")];
     html! { section #feed .card {
@@ -364,7 +364,7 @@ fn feed(view: &View, kind: &str, progress: Markup, rows: &[StoredMessage], is_ta
     } }
 }
 
-fn row(view: &View, kind: &str, found: &StoredMessage) -> Markup {
+fn row(view: &View, kind: &str, found: &StoredMessage) -> Html {
     let offset = found.offset.to_string();
     let name = view.name();
     let (address, position) = match found.partition.map(|partition| partition.to_string()) {

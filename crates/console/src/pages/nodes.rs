@@ -9,7 +9,7 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::cluster::{ClusterNode, ClusterShard, ClusterStats, NodeWord, ShardWord};
 use ops::admin::history::History;
 use ops::admin::{AdminError, Result};
@@ -157,7 +157,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
 }
 
 /// Compares the nodes. A node's traffic is the bytes of its own clients.
-fn loads(view: &View, nodes: &[NodeAnswer]) -> Markup {
+fn loads(view: &View, nodes: &[NodeAnswer]) -> Html {
     let traffic = |node: &NodeAnswer| node.load.bytes_in_rate + node.load.bytes_out_rate;
     let table = Table::new(view, nodes)
         .text(("Node", "节点"), |it| html! { b { (it.node_id) } })
@@ -170,7 +170,7 @@ fn loads(view: &View, nodes: &[NodeAnswer]) -> Markup {
 }
 
 /// Lets the viewer choose the node that the rest of the page describes. A single node needs no choice.
-pub fn choice(view: &View, ids: &[u32], chosen: Option<u32>) -> Markup {
+pub fn choice(view: &View, ids: &[u32], chosen: Option<u32>) -> Html {
     html! { @if ids.len() > 1 { nav.tabs #details aria-label=(view.t(("Details of a node", "节点详情"))) {
         @for id in ids {
             a href={ (view.here(&[("node", &id.to_string())])) "#details" }
@@ -179,7 +179,7 @@ pub fn choice(view: &View, ids: &[u32], chosen: Option<u32>) -> Markup {
     } } }
 }
 
-fn storage(view: &View, own: &NodeAnswer) -> Markup {
+fn storage(view: &View, own: &NodeAnswer) -> Html {
     let storage = &own.storage;
     let disk = storage.disk_bytes.zip(storage.disk_free_bytes);
     let mut details = vec![
@@ -198,7 +198,7 @@ fn storage(view: &View, own: &NodeAnswer) -> Markup {
     parts::details(view, ("Storage", "存储"), details)
 }
 
-fn memory(view: &View, NodeAnswer { memory, .. }: &NodeAnswer) -> Markup {
+fn memory(view: &View, NodeAnswer { memory, .. }: &NodeAnswer) -> Html {
     let details = vec![
         (("Recent records", "近期消息"), text::bytes(memory.tail_bytes)),
         (("Waiting for a shard", "等待分片处理"), text::bytes(memory.mailbox_bytes)),

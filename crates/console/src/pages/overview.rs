@@ -7,7 +7,7 @@ use crate::parts::frame::Screen;
 use crate::parts::table::Table;
 use crate::parts::{self, PROTOCOLS, Tone, text};
 use crate::view::{Ask, View};
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::groups::GroupSummary;
 use ops::admin::history::{Busiest, BusyKind, History};
@@ -65,7 +65,7 @@ async fn is_not_primary(view: &View<'_>) -> bool {
     view.backend.allows("site") && view.ask("site").get::<Site>().await.is_ok_and(|site| site.role != SiteRole::Primary)
 }
 
-fn mirror_notice(view: &View) -> Markup {
+fn mirror_notice(view: &View) -> Html {
     let (class, picture) = Tone::Warn.parts();
     let sentence = (
         "This namespace is a read-only mirror here. Clients must connect to its home site.",
@@ -86,7 +86,7 @@ async fn is_young(view: &View<'_>, totals: &Totals) -> bool {
 }
 
 /// The stats of all nodes, over all namespaces.
-async fn traffic(view: &View<'_>) -> Result<Markup> {
+async fn traffic(view: &View<'_>) -> Result<Html> {
     let now: History = view.ask("history").get().await?;
     let past: History = chart::history(view).get().await?;
     let mut protocols = Vec::new();
@@ -97,7 +97,7 @@ async fn traffic(view: &View<'_>) -> Result<Markup> {
     }
     let lines = protocols.iter().map(|(colour, title, it)| Line { title, colour, points: series(it, "in") });
     let lines: Vec<_> = lines.collect();
-    let tile = |page, order, label, name, stat: fn(&[Option<f64>]) -> Markup| {
+    let tile = |page, order, label, name, stat: fn(&[Option<f64>]) -> Html| {
         tile_to(view, &view.link(page, &[("sort", order)]), label, stat(series(&now, name)), series(&past, name))
     };
     let rate = |points: &[Option<f64>]| text::maybe(recent(points), text::rate);
@@ -115,7 +115,7 @@ async fn traffic(view: &View<'_>) -> Result<Markup> {
 }
 
 /// The stats for a viewer who may not see the node.
-fn counts(view: &View, totals: &Totals) -> Markup {
+fn counts(view: &View, totals: &Totals) -> Html {
     let tile = |page, label, count: u64| tile_to(view, &view.link(page, &[]), label, text::count(count), &[]);
     chart::tiles([
         tile("topics", ("Topics", "主题"), totals.topics),
@@ -125,7 +125,7 @@ fn counts(view: &View, totals: &Totals) -> Markup {
     ])
 }
 
-async fn tops(view: &View<'_>) -> Result<Markup> {
+async fn tops(view: &View<'_>) -> Result<Html> {
     let top =
         |list, order| -> Ask { view.ask(list).with("sort", order).with("descending", true).with("limit", TOP_ROWS) };
     let busiest: Busiest = view.ask("busiest").with("limit", TOP_ROWS).get().await?;

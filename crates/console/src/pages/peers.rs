@@ -5,10 +5,10 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::peers::{PeerMember, PeerRole, Peers};
 
-pub fn card(view: &View, all: &Peers) -> Markup {
+pub fn card(view: &View, all: &Peers) -> Html {
     let table = Table::new(view, &all.members)
         .text(("Address", "地址"), |it| text::code(&it.address))
         .text(("Node", "节点"), |it| text::names(it.node_id))

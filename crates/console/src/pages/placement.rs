@@ -4,14 +4,14 @@
 use crate::parts::table::Table;
 use crate::parts::{self, text};
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::placement::{Placement, PlacementMove};
 
 /// The page shows this many past moves.
 const MOVES_MAX: usize = 20;
 
-pub async fn cards(view: &View<'_>) -> Result<Markup> {
+pub async fn cards(view: &View<'_>) -> Result<Html> {
     let Placement { nodes, planned, mut moves } = view.ask("placement").get().await?;
     moves.truncate(MOVES_MAX);
     let peak = nodes.iter().filter_map(|node| node.percent_of_mean).max().unwrap_or(0);
@@ -45,6 +45,6 @@ fn table<'a>(view: &'a View<'a>, moves: &'a [PlacementMove]) -> Table<'a, Placem
         .text(("Reason", "原因"), |it| view.t(it.reason.words()))
 }
 
-pub fn load(per_s: u64) -> Markup {
+pub fn load(per_s: u64) -> Html {
     html! { (text::bytes(per_s)) span.unit { "/s" } }
 }

@@ -10,7 +10,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::{List, View};
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::connections::Consumer;
 use ops::admin::history::History;
@@ -103,7 +103,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("queues", name, body).state(sentence).buttons(buttons).live(tab != "messages"))
 }
 
-fn state(view: &View, queue: &Queue) -> Markup {
+fn state(view: &View, queue: &Queue) -> Html {
     let (tone, word) = match queue.state() {
         QueueActivity::Stream => (Tone::Idle, ("Stream", "流")),
         QueueActivity::Consumed => (Tone::Good, ("Consumed", "消费中")),
@@ -115,7 +115,7 @@ fn state(view: &View, queue: &Queue) -> Markup {
 }
 
 /// Timed leases belong to no consumer, so the list of consumers would not explain the unacknowledged messages.
-fn leases(view: &View, queue: &Queue) -> Markup {
+fn leases(view: &View, queue: &Queue) -> Html {
     let leased = if queue.consumers == Some(0) { queue.leased } else { 0 };
     let counts = [
         (leased, ("Leased by polling clients", "被拉取的客户端租用")),
@@ -130,7 +130,7 @@ fn leases(view: &View, queue: &Queue) -> Markup {
     } } }
 }
 
-async fn flow(view: &View<'_>, queue: &Queue) -> Result<Markup> {
+async fn flow(view: &View<'_>, queue: &Queue) -> Result<Html> {
     let sources = routing::sources(view, "to_queue", &queue.name).await?;
     let consumers: Vec<Consumer> = view.ask("consumers").with("queue", &queue.name).rows().await?;
     let readers = consumers.iter().map(|it| {
@@ -147,13 +147,13 @@ async fn flow(view: &View<'_>, queue: &Queue) -> Result<Markup> {
     Ok(parts::flow(view, (sources, direct), centre, (readers.collect(), unread)))
 }
 
-fn client(view: &View, consumer: &Consumer) -> Markup {
+fn client(view: &View, consumer: &Consumer) -> Html {
     let Some(client) = &consumer.client else { return text::name(&consumer.tag) };
     let address = view.link("connection", &[("name", &client.connection_id.to_string())]);
     html! { a href=(address) { (text::name(&consumer.tag)) } }
 }
 
-fn consumers(view: &View, list: &List<Consumer>) -> Markup {
+fn consumers(view: &View, list: &List<Consumer>) -> Html {
     Table::new(view, &list.rows)
         .text(("Consumer", "消费者"), |it| client(view, it))
         .by("tag")
@@ -184,7 +184,7 @@ fn redrive_target(queue: &Queue) -> Option<String> {
     policy["deadLetterTargetArn"].as_str()?.splitn(6, ':').nth(5).map(str::to_owned)
 }
 
-fn settings(view: &View, queue: &Queue) -> Markup {
+fn settings(view: &View, queue: &Queue) -> Html {
     let policies = &queue.policies;
     let dropped = queue.dropped.iter().map(|(reason, count)| (reason, text::grouped(*count)));
     let (of_sqs, arguments): (Vec<_>, Vec<_>) = queue.arguments.iter().partition(|(name, _)| name.starts_with(SQS));

@@ -7,7 +7,7 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::limits::{LimitReason, Quota, QuotaUse};
 use serde_json::{Number, json};
@@ -78,9 +78,9 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("quotas", view.t(("Quotas", "配额")), body).state(view.t(sentence)).buttons(create))
 }
 
-fn explain(view: &View, it: &QuotaUse) -> Markup {
+fn explain(view: &View, it: &QuotaUse) -> Html {
     let show = |value| amount(&it.measure, value);
-    let detail = |label: &str, value: Markup| html! { div { dt { (label) } dd { (value) } } };
+    let detail = |label: &str, value: Html| html! { div { dt { (label) } dd { (value) } } };
     let is_shared = it.nodes.len() > 1 || it.nodes.iter().any(|node| node.node != 0);
     let details = html! { dl {
         (detail(view.t(USED), show(it.used)))
@@ -133,7 +133,7 @@ fn is_rate(measure: &str) -> bool {
     !measure.ends_with("_max") && measure != BURST
 }
 
-fn amount(measure: &str, amount: f64) -> Markup {
+fn amount(measure: &str, amount: f64) -> Html {
     html! {
         @if measure.contains("bytes") { (text::bytes(amount as u64)) } @else { (text::rounded(amount)) }
         @if measure.ends_with("_per_s") { span.unit { "/s" } }

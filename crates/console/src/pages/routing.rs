@@ -9,7 +9,7 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::bindings::{Binding, DestinationKind, Destinations};
 use ops::admin::exchanges::Exchange;
 use ops::admin::{AdminError, ErrorKind, Fields, Result};
@@ -93,7 +93,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("routing", title(view, name), body).state(state).buttons(buttons))
 }
 
-async fn routing_test(view: &View<'_>) -> Markup {
+async fn routing_test(view: &View<'_>) -> Html {
     let entries = [
         Entry::text("key", ("Routing key", "路由键"), "order.paid"),
         Entry::text("headers", ("Headers", "消息头"), "region=eu, rush=true"),
@@ -106,7 +106,7 @@ async fn routing_test(view: &View<'_>) -> Markup {
     query_form::card(view, title, &entries, ("Test without publishing", "测试（不发送）"), answer)
 }
 
-async fn reached(view: &View<'_>, key: &str) -> Result<Markup> {
+async fn reached(view: &View<'_>, key: &str) -> Result<Html> {
     let headers = view.query.get("headers").split(',').filter(|pair| !pair.trim().is_empty());
     let headers =
         headers.map(|pair| pair.split_once('=').map(|(name, value)| (name.trim().into(), typed(value.trim()))));
@@ -127,7 +127,7 @@ async fn reached(view: &View<'_>, key: &str) -> Result<Markup> {
 }
 
 /// The exchanges that feed an object. `end` is `to_queue` or `to_exchange`.
-pub async fn sources(view: &View<'_>, end: &'static str, name: &str) -> Result<Vec<Markup>> {
+pub async fn sources(view: &View<'_>, end: &'static str, name: &str) -> Result<Vec<Html>> {
     let bindings: Vec<Binding> = view.ask("bindings").with(end, name).rows().await?;
     let named = bindings.iter().filter(|it| !it.source.is_empty());
     Ok(named.map(|it| parts::node(lu::LuRoute, link(view, &it.source), key(view, it))).collect())
@@ -141,16 +141,16 @@ pub async fn bindings_from(view: &View<'_>, source: &str) -> Result<Vec<Binding>
     }
 }
 
-pub fn destinations(view: &View, bindings: &[Binding]) -> Vec<Markup> {
+pub fn destinations(view: &View, bindings: &[Binding]) -> Vec<Html> {
     let picture = |it: &Binding| if it.destination_type == DestinationKind::Queue { lu::LuInbox } else { lu::LuRoute };
     bindings.iter().map(|it| parts::node(picture(it), destination(view, it), key(view, it))).collect()
 }
 
-fn key(view: &View, binding: &Binding) -> Markup {
+fn key(view: &View, binding: &Binding) -> Html {
     html! { @if binding.key.is_empty() { (view.t(("without a key", "无路由键"))) } @else { (text::code(&binding.key)) } }
 }
 
-fn destination(view: &View, binding: &Binding) -> Markup {
+fn destination(view: &View, binding: &Binding) -> Html {
     let page = if binding.destination_type == DestinationKind::Queue { "destination" } else { "exchange" };
     parts::object(view, page, &binding.destination)
 }
@@ -159,6 +159,6 @@ fn title<'a>(view: &View, name: &'a str) -> &'a str {
     if name.is_empty() { view.t(("(default exchange)", "（默认交换机）")) } else { name }
 }
 
-fn link(view: &View, name: &str) -> Markup {
+fn link(view: &View, name: &str) -> Html {
     html! { a href=(view.link("exchange", &[("name", name)])) { (text::name(title(view, name))) } }
 }

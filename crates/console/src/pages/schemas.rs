@@ -7,7 +7,7 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, difference, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::schemas::shapes::{
     SchemaAnswer, SchemaConfig, SchemaDiff, SchemaVersion, SubjectAnswer, SubjectSummary,
 };
@@ -108,7 +108,7 @@ pub async fn by_id(view: &View<'_>) -> Result<Screen> {
 }
 
 /// The tab of a topic.
-pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
+pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Html> {
     let mut cards = Vec::new();
     for (suffix, title) in [("value", ("Values", "消息值")), ("key", ("Keys", "消息键"))] {
         let ask = view.ask("subject_version").name(&format!("{topic}-{suffix}")).name("latest");
@@ -139,7 +139,7 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
     })
 }
 
-fn format(name: &str) -> Markup {
+fn format(name: &str) -> Html {
     parts::badge(match name {
         "AVRO" => "Avro",
         "PROTOBUF" => "Protobuf",
@@ -148,7 +148,7 @@ fn format(name: &str) -> Markup {
     })
 }
 
-fn deleted(view: &View) -> Markup {
+fn deleted(view: &View) -> Html {
     parts::state(Tone::Idle, view.t(("Deleted", "已删除")))
 }
 
@@ -165,17 +165,17 @@ fn promise(view: &View, level: &str) -> &'static str {
     })
 }
 
-fn source(schema: &SchemaAnswer) -> Markup {
+fn source(schema: &SchemaAnswer) -> Html {
     html! { div.inside { pre.payload tabindex="0" {
         @for line in schema.schema.lines() { (text::visible(line, usize::MAX)) "\n" }
     } } }
 }
 
-fn link(view: &View, subject: &str, version: u32, words: Markup) -> Markup {
+fn link(view: &View, subject: &str, version: u32, words: Html) -> Html {
     html! { a href=(view.link("subject", &[("name", subject), ("version", &version.to_string())])) { (words) } }
 }
 
-fn details(view: &View, schema: &SchemaAnswer) -> Vec<(crate::words::Words, Markup)> {
+fn details(view: &View, schema: &SchemaAnswer) -> Vec<(crate::words::Words, Html)> {
     let mut summary = vec![(("Id", "ID"), html! { (schema.id) }), (("Guid", "GUID"), text::code(&schema.guid))];
     if !schema.references.is_empty() {
         summary.push((
@@ -191,7 +191,7 @@ fn details(view: &View, schema: &SchemaAnswer) -> Vec<(crate::words::Words, Mark
     summary
 }
 
-fn version(view: &View, shown: &SchemaVersion) -> Markup {
+fn version(view: &View, shown: &SchemaVersion) -> Html {
     let number = shown.version.version;
     let mut summary = details(view, &shown.schema);
     summary.push((("Registered", "注册时间"), text::moment(view, shown.version.registered_at_ms)));
@@ -207,7 +207,7 @@ fn version(view: &View, shown: &SchemaVersion) -> Markup {
     }
 }
 
-fn versions(view: &View, subject: &SubjectAnswer) -> Markup {
+fn versions(view: &View, subject: &SubjectAnswer) -> Html {
     let name = subject.name.as_str();
     let list = view.page_of(subject.versions.iter().rev().collect(), "version", |it| serde_json::json!(it));
     let first = subject.versions.first().map(|it| it.version);
@@ -240,7 +240,7 @@ fn versions(view: &View, subject: &SubjectAnswer) -> Markup {
         .titled_listing(&list, ("Versions", "版本"), html! {}, ("None.", "无。"))
 }
 
-async fn changes(view: &View<'_>, subject: &SubjectAnswer, chosen: u32) -> Result<Markup> {
+async fn changes(view: &View<'_>, subject: &SubjectAnswer, chosen: u32) -> Result<Html> {
     let [_, second, ..] = &subject.versions[..] else {
         let sentence = ("The differences appear with the second version.", "注册第二个版本后即可查看差异。");
         let nothing = parts::nothing(view, lu::LuGitCompare, ("Only one version", "只有一个版本"), sentence, html! {});

@@ -8,7 +8,7 @@ use crate::parts::{self, Tone, icon, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::cluster::ClusterNode;
 use ops::admin::settings::{NodeSettings, Revision, Setting, SettingsDiff, ValueChange};
 use ops::admin::{AdminError, Result};
@@ -78,7 +78,7 @@ pub async fn revision(view: &View<'_>) -> Result<Screen> {
 }
 
 /// A search covers the settings of both tabs.
-fn values(view: &View, node: &NodeSettings, is_local: bool) -> Markup {
+fn values(view: &View, node: &NodeSettings, is_local: bool) -> Html {
     let revision = node.revision.to_string();
     let is_shown = |it: &&Setting| view.is_filtered() || (it.scope == "local") == is_local;
     let mut rows: Vec<_> = node.settings.iter().filter(is_shown).collect();
@@ -116,7 +116,7 @@ fn values(view: &View, node: &NodeSettings, is_local: bool) -> Markup {
         .listing(&list, html! {})
 }
 
-fn value(view: &View, setting: &Setting) -> Markup {
+fn value(view: &View, setting: &Setting) -> Html {
     let unused = setting.central.as_ref().filter(|central| **central != setting.value);
     html! { div.value {
         span title=(setting.allowed) { (text::code(&setting.value)) }
@@ -128,7 +128,7 @@ fn value(view: &View, setting: &Setting) -> Markup {
     } }
 }
 
-fn source(view: &View, source: &str) -> Markup {
+fn source(view: &View, source: &str) -> Html {
     match (source, source.strip_prefix("file, line ")) {
         ("default", _) => html! { span.muted { (view.t(("Default", "默认值"))) } },
         ("central", _) => html! { span.badge.accent { (view.t(("Central", "集中配置"))) } },
@@ -139,7 +139,7 @@ fn source(view: &View, source: &str) -> Markup {
     }
 }
 
-fn history(view: &View, revisions: &[Revision]) -> Markup {
+fn history(view: &View, revisions: &[Revision]) -> Html {
     if revisions.is_empty() {
         let sentence = (
             "Each change of a central value becomes a revision, which you can compare and roll back.",
@@ -177,7 +177,7 @@ fn history(view: &View, revisions: &[Revision]) -> Markup {
         )
 }
 
-fn changes(view: &View, changes: &[ValueChange]) -> Markup {
+fn changes(view: &View, changes: &[ValueChange]) -> Html {
     let more = changes.len().saturating_sub(CHANGES_MAX);
     html! { div.value {
         @for ValueChange { name, from, to } in changes.iter().take(CHANGES_MAX) { span.change {
@@ -188,7 +188,7 @@ fn changes(view: &View, changes: &[ValueChange]) -> Markup {
     } }
 }
 
-fn reason(view: &View, revision: &Revision) -> Markup {
+fn reason(view: &View, revision: &Revision) -> Html {
     html! {
         @if let Some(number) = revision.restores {
             (parts::badge(&say!(view, "Rollback to {number}", "回滚到版本 {number}"))) " "
@@ -197,7 +197,7 @@ fn reason(view: &View, revision: &Revision) -> Markup {
     }
 }
 
-fn central_value(view: &View, value: Option<&str>) -> Markup {
+fn central_value(view: &View, value: Option<&str>) -> Html {
     html! { @match value {
         Some(value) => code.wraps { bdi { (text::long(value)) } },
         None => small.muted { (view.t(("unset", "未设置"))) },

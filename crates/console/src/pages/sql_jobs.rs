@@ -9,7 +9,7 @@ use crate::parts::{self, Tone, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::sql_jobs::{SqlWorker, duckdb_line, errors_topic, pyiceberg_line};
 use ops::admin::{ErrorKind, Result};
 use sql_api::job::{Kind, Object, State, Status};
@@ -31,7 +31,7 @@ pub async fn list(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("sql-jobs", view.t(TITLE), html! { (tabs) (content) }).state(view.t(sentence)))
 }
 
-async fn objects(view: &View<'_>) -> Result<Markup> {
+async fn objects(view: &View<'_>) -> Result<Html> {
     let list = view.ask("sql_objects").page::<Object>().await?;
     let sentence = (
         "CREATE SINK and CREATE MATERIALIZED VIEW start a job. So does keeping a topic as a table.",
@@ -64,7 +64,7 @@ async fn objects(view: &View<'_>) -> Result<Markup> {
         ))
 }
 
-async fn workers(view: &View<'_>) -> Result<Markup> {
+async fn workers(view: &View<'_>) -> Result<Html> {
     let list = view.ask("sql_workers").page::<SqlWorker>().await?;
     let sentence = (
         "Jobs need the program polylog-sql, beside the broker's binary or on another machine.",
@@ -125,7 +125,7 @@ pub async fn table(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("sql-jobs", view.name(), body).state(line))
 }
 
-pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
+pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Html> {
     let this = [("name", topic)];
     let job: Object = match view.ask("topic_table").name(topic).get().await {
         Err(error) if error.kind == ErrorKind::NotFound => {
@@ -154,14 +154,14 @@ pub async fn of_topic(view: &View<'_>, topic: &str) -> Result<Markup> {
 }
 
 /// The button that pauses a job, or the button that resumes the job.
-fn switch(view: &View, job: &Object, [pause, resume]: [&str; 2]) -> Markup {
+fn switch(view: &View, job: &Object, [pause, resume]: [&str; 2]) -> Html {
     match job.state {
         Some(State::Paused | State::Failed) => primary(view, resume, &[("name", &job.name), ("owner", &job.owner)]),
         _ => button(view, pause, &[("name", &job.name), ("owner", &job.owner)]),
     }
 }
 
-fn notices(job: &Object) -> Markup {
+fn notices(job: &Object) -> Html {
     let reason = job.reason.as_ref().filter(|_| matches!(job.state, Some(State::Waiting | State::Failed)));
     let (class, picture) = if job.state == Some(State::Failed) { Tone::Bad } else { Tone::Warn }.parts();
     html! { @if let Some(reason) = reason {
@@ -169,7 +169,7 @@ fn notices(job: &Object) -> Markup {
     } }
 }
 
-fn stats(view: &View, job: &Object) -> Markup {
+fn stats(view: &View, job: &Object) -> Html {
     let errors = view.link("topic", &[("name", &errors_topic(&job.name)), ("tab", "records")]);
     tiles([
         tile(view, LAG, stat(job, |it| text::count(it.lag)), &[]),
@@ -179,7 +179,7 @@ fn stats(view: &View, job: &Object) -> Markup {
     ])
 }
 
-fn flow(view: &View, job: &Object) -> Markup {
+fn flow(view: &View, job: &Object) -> Html {
     let topic =
         |picture, name: &str, note: Words| parts::node(picture, parts::object(view, "topic", name), view.t(note));
     let inputs = job.definition.inputs.iter().map(|name| topic(lu::LuLayers, name, ("Input", "输入"))).collect();
@@ -192,7 +192,7 @@ fn flow(view: &View, job: &Object) -> Markup {
     parts::flow(view, (inputs, none), centre, (outputs, none))
 }
 
-fn details(view: &View, job: &Object) -> Markup {
+fn details(view: &View, job: &Object) -> Html {
     let mut details = match job.definition.kind {
         Kind::Source => vec![(("Topic", "主题"), parts::object(view, "topic", &job.definition.topic))],
         Kind::PlainView => vec![(("Inputs", "输入"), html! { (text::long(&job.definition.inputs.join(", "))) })],
@@ -237,7 +237,7 @@ fn kind(job: &Object) -> Words {
     }
 }
 
-fn state(view: &View, job: &Object) -> Markup {
+fn state(view: &View, job: &Object) -> Html {
     text::maybe(job.state, |state| {
         let (tone, word) = match state {
             State::Waiting => (Tone::Warn, ("Waiting", "等待中")),
@@ -250,11 +250,11 @@ fn state(view: &View, job: &Object) -> Markup {
     })
 }
 
-fn stat(job: &Object, show: fn(&Status) -> Markup) -> Markup {
+fn stat(job: &Object, show: fn(&Status) -> Html) -> Html {
     text::maybe(job.status.as_ref(), show)
 }
 
-fn time(view: &View, job: &Object, pick: fn(&Status) -> Option<i64>) -> Markup {
+fn time(view: &View, job: &Object, pick: fn(&Status) -> Option<i64>) -> Html {
     let at_ms = job.status.as_ref().and_then(pick).and_then(|at_ms| u64::try_from(at_ms).ok());
     text::maybe(at_ms, |at_ms| text::moment(view, at_ms))
 }

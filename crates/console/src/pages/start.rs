@@ -7,7 +7,7 @@ use crate::parts::frame::Screen;
 use crate::parts::{self, PROTOCOLS, Tone};
 use crate::view::View;
 use crate::words::Words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::history::History;
 use std::net::SocketAddr;
 
@@ -19,7 +19,7 @@ pub async fn show(view: &View<'_>) -> Screen {
     Screen::new("", view.t(("Connect a client", "接入客户端")), lessons(view).await).state(state)
 }
 
-pub async fn lessons(view: &View<'_>) -> Markup {
+pub async fn lessons(view: &View<'_>) -> Html {
     let mut cards = Vec::new();
     for (name, _) in PROTOCOLS {
         let listeners = view.listeners.iter().filter(|listener| listener.protocol == name);

@@ -10,7 +10,7 @@ use crate::parts::{self, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::events::shapes::Trigger;
 use ops::admin::groups::{GroupAnswer, GroupSummary};
@@ -63,7 +63,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     let topic: TopicAnswer = ask.get().await?;
     let summary = view.ask("topics").with("matches", exactly(name)).rows::<TopicSummary>().await?.pop();
     let history: History = chart::history(view).with("topic", name).get().await?;
-    let stat = |show: fn(&TopicSummary) -> Markup| text::maybe(summary.as_ref(), show);
+    let stat = |show: fn(&TopicSummary) -> Html| text::maybe(summary.as_ref(), show);
     let tiles = chart::tiles([
         tile(view, IN, stat(|it| text::rate(it.in_rate)), series(&history, "in")),
         tile(view, OUT, stat(|it| text::rate(it.out_rate)), series(&history, "out")),
@@ -110,7 +110,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 }
 
 /// The warning beside a topic that acknowledges before the sync.
-fn unsynced(view: &View, ack: TopicAck) -> Markup {
+fn unsynced(view: &View, ack: TopicAck) -> Html {
     let words = ("Acknowledges before the sync", "刷盘前确认");
     html! { @if ack == TopicAck::Written { " " (parts::state(parts::Tone::Warn, view.t(words))) } }
 }
@@ -124,7 +124,7 @@ fn exactly(name: &str) -> String {
     format!("^{}$", letters.collect::<String>())
 }
 
-async fn flow(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
+async fn flow(view: &View<'_>, topic: &TopicAnswer) -> Result<Html> {
     let TopicClients { clients, is_complete } = view.ask("topic_clients").name(&topic.name).get().await?;
     let node = |it: &TopicClient| {
         let note = html! {
@@ -171,7 +171,7 @@ async fn flow(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
     Ok(parts::flow(view, (writers, unwritten), centre, (readers, unread)))
 }
 
-async fn clients(view: &View<'_>) -> Result<Markup> {
+async fn clients(view: &View<'_>) -> Result<Html> {
     let list = view.ask("topic_clients").name(view.name()).page_named::<TopicClient>("by.client|by.user").await?;
     let note = match list.rest["is_complete"] == true {
         true => ("The last 15 minutes", "最近 15 分钟"),
@@ -199,7 +199,7 @@ async fn clients(view: &View<'_>) -> Result<Markup> {
 }
 
 /// Links to the list of connections, because the client's own connection may have ended.
-fn client(view: &View, TopicClient { by, .. }: &TopicClient) -> Markup {
+fn client(view: &View, TopicClient { by, .. }: &TopicClient) -> Html {
     match [&by.client, &by.user, &by.address].into_iter().flatten().find(|name| !name.is_empty()) {
         Some(name) => html! { a href=(view.link("clients", &[("q", name)])) { (text::name(name)) } },
         None if by.protocol.is_some() => html! { (view.t(("Clients of other users", "其他用户的客户端"))) },
@@ -212,7 +212,7 @@ struct Recording {
     filter: String,
 }
 
-async fn partitions(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
+async fn partitions(view: &View<'_>, topic: &TopicAnswer) -> Result<Html> {
     let mut all = topic.partitions.clone();
     let mut next = topic.next_after;
     while let Some(after) = next {
@@ -256,7 +256,7 @@ async fn partitions(view: &View<'_>, topic: &TopicAnswer) -> Result<Markup> {
 }
 
 /// The topic's name in each protocol, and the way in which the protocol's clients write and read.
-fn names(view: &View, topic: &TopicAnswer) -> Markup {
+fn names(view: &View, topic: &TopicAnswer) -> Html {
     let name = topic.name.as_str();
     let count = topic.partition_count;
     let is_spelled_with = |marks: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || marks.contains(it));
@@ -302,7 +302,7 @@ fn names(view: &View, topic: &TopicAnswer) -> Markup {
     parts::card(view.t(("The name in each protocol", "在各协议中的名称")), reduce, html! { (table) })
 }
 
-fn settings(view: &View, topic: &TopicAnswer) -> Markup {
+fn settings(view: &View, topic: &TopicAnswer) -> Html {
     let settings = &topic.settings;
     let unlimited = html! { (view.t(("No limit", "不限"))) };
     let age = settings.retention_ms.map_or(unlimited.clone(), |ms| html! { (text::duration(view, ms)) });
@@ -318,7 +318,7 @@ fn settings(view: &View, topic: &TopicAnswer) -> Markup {
     html! { (settings) (acknowledgement(view, topic)) (validation(view, topic)) }
 }
 
-fn acknowledgement(view: &View, topic: &TopicAnswer) -> Markup {
+fn acknowledgement(view: &View, topic: &TopicAnswer) -> Html {
     let (ack, promise) = match topic.settings.ack {
         TopicAck::Synced => ("synced", ("An acknowledged record survives a power cut.", "已确认的消息断电不丢失。")),
         TopicAck::Written => ("written", ("A power cut can lose the newest records.", "断电可能丢失最新的消息。")),
@@ -331,7 +331,7 @@ fn acknowledgement(view: &View, topic: &TopicAnswer) -> Markup {
 const UNCHECKED: Words =
     ("Any record passes. A schema can keep invalid records out.", "当前接受任何消息。可用 Schema 拒绝无效消息。");
 
-fn validation(view: &View, topic: &TopicAnswer) -> Markup {
+fn validation(view: &View, topic: &TopicAnswer) -> Html {
     let depth = topic.settings.validation.as_deref();
     let subject = topic.settings.subject.as_deref();
     let own_subject = topic.settings.set.get("schema.subject").map_or("", String::as_str);
@@ -353,7 +353,7 @@ fn validation(view: &View, topic: &TopicAnswer) -> Markup {
     parts::card(view.t(("Validation", "校验")), button(view, "validate-topic", &fields), body)
 }
 
-pub(super) fn kept(view: &View, topics: &[KeptTopic]) -> Markup {
+pub(super) fn kept(view: &View, topics: &[KeptTopic]) -> Html {
     let table = Table::new(view, topics)
         .text(("Topic", "主题"), |it| text::name(&it.name))
         .text(("Reason", "原因"), |it| {

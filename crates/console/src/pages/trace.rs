@@ -7,12 +7,12 @@ use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::trace::{RunningTrace, Trace, TraceActor, TraceStep};
 
 /// The card with one message's steps. The query has `topic`, `partition` and `offset`, or else `queue` and `offset`.
-pub async fn timeline(view: &View<'_>) -> Markup {
+pub async fn timeline(view: &View<'_>) -> Html {
     let card = fetch(view).await.map(|trace| {
         let start = html! { @if let Some(queue) = view.query.find("queue") {
             a href=(view.link("trace", &[("queue", queue)])) { (view.t(("Trace of the queue", "队列的消息轨迹"))) }
@@ -74,7 +74,7 @@ pub async fn show(view: &View<'_>) -> Result<Screen> {
 }
 
 /// The button on the page of a queue or a connection.
-pub fn link(view: &View, field: &str, name: &str) -> Markup {
+pub fn link(view: &View, field: &str, name: &str) -> Html {
     html! { @if field == "queue" || view.backend.allows("audit") {
         a.button href=(view.link("trace", &[(field, name)])) { (view.t(("Trace", "消息轨迹"))) }
     } }
@@ -133,7 +133,7 @@ fn why_empty(view: &View, trace: &Trace) -> crate::words::Words {
 }
 
 /// Says where steps may be missing.
-fn notes(view: &View, trace: &Trace) -> Markup {
+fn notes(view: &View, trace: &Trace) -> Html {
     html! {
         @for gap in &trace.gaps { p.trace-note {
             (parts::state(Tone::Warn, view.t(("Gap", "轨迹缺失"))))
@@ -145,7 +145,7 @@ fn notes(view: &View, trace: &Trace) -> Markup {
     }
 }
 
-fn event(view: &View, step: &TraceStep) -> Markup {
+fn event(view: &View, step: &TraceStep) -> Html {
     let (tone, word) = match step.event.as_str() {
         "published" => (Tone::Good, ("Published", "已发布")),
         "delivered" => (Tone::Idle, ("Delivered", "已投递")),
@@ -163,11 +163,11 @@ fn event(view: &View, step: &TraceStep) -> Markup {
 }
 
 /// The steps of a message lie close together, so a distance from now would hide their order.
-fn clock(view: &View, at_ms: u64) -> Markup {
+fn clock(view: &View, at_ms: u64) -> Html {
     html! { code { (text::time(view, at_ms as i64)) } }
 }
 
-fn offsets(view: &View, step: &TraceStep) -> Markup {
+fn offsets(view: &View, step: &TraceStep) -> Html {
     let offset = step.offset.to_string();
     let partition = step.partition.unwrap_or(0).to_string();
     let address = match step.partition {
@@ -180,7 +180,7 @@ fn offsets(view: &View, step: &TraceStep) -> Markup {
     }
 }
 
-fn actor(view: &View, by: &TraceActor) -> Markup {
+fn actor(view: &View, by: &TraceActor) -> Html {
     let known = [
         (("user", "用户"), &by.user),
         (("client", "客户端"), &by.client),

@@ -9,7 +9,7 @@ use crate::parts::{self, Tone, deliveries, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::events::Kind;
 use ops::admin::events::shapes::{DeliveryState, Trigger, TriggerTarget};
@@ -85,12 +85,12 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
     Ok(Screen::new("triggers", &it.name, body).state(deliveries::badge(view, it.state)).buttons(buttons))
 }
 
-fn link(view: &View, target: &TriggerTarget) -> Markup {
+fn link(view: &View, target: &TriggerTarget) -> Html {
     let (page, name) = target.receiver();
     parts::object(view, page, name)
 }
 
-fn notices(view: &View, it: &Trigger) -> Markup {
+fn notices(view: &View, it: &Trigger) -> Html {
     let lost = text::grouped(it.lost);
     let left = text::grouped(it.replaying);
     let loss = say!(
@@ -106,7 +106,7 @@ fn notices(view: &View, it: &Trigger) -> Markup {
     }
 }
 
-fn flow(view: &View, it: &Trigger) -> Markup {
+fn flow(view: &View, it: &Trigger) -> Html {
     let target = |target: &TriggerTarget| {
         let (picture, kind) = match target.receiver().0 {
             "topic" => (lu::LuLayers, ("Topic", "主题")),
@@ -128,7 +128,7 @@ fn flow(view: &View, it: &Trigger) -> Markup {
     parts::flow(view, (vec![topic], ("No topic", "没有主题")), centre, targets)
 }
 
-fn transforms(view: &View, it: &Trigger) -> Markup {
+fn transforms(view: &View, it: &Trigger) -> Html {
     let rows: Vec<_> = it.targets.iter().filter_map(|target| Some((target, target.transform.as_ref()?))).collect();
     let lines = html! { div.inside { @for (target, transform) in &rows { div {
         @let texts = [&transform.constant, &transform.path, &transform.template, &transform.sns];
@@ -145,7 +145,7 @@ fn transforms(view: &View, it: &Trigger) -> Markup {
     html! { @if !rows.is_empty() { (parts::card(view.t(("Transforms", "转换")), html! {}, lines)) } }
 }
 
-fn details(view: &View, it: &Trigger) -> Markup {
+fn details(view: &View, it: &Trigger) -> Html {
     let error = text::maybe(it.last_error.as_ref().zip(it.last_error_ms), |(error, at_ms)| {
         html! { span lang="en" { (text::long(error)) } span.muted { " · " (text::moment(view, at_ms)) } }
     });

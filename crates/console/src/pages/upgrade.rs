@@ -5,12 +5,12 @@ use crate::actions::primary;
 use crate::parts::table::Table;
 use crate::parts::{self, Tone, text};
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::upgrade::{Upgrade, UpgradeWord};
 
 /// Is empty while the data has the newest format.
-pub async fn card(view: &View<'_>) -> Result<Markup> {
+pub async fn card(view: &View<'_>) -> Result<Html> {
     let Upgrade { state, format, format_max, nodes } = view.ask("upgrade").get().await?;
     let aside = match state {
         UpgradeWord::Finalized => return Ok(html! {}),

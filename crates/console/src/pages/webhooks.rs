@@ -9,7 +9,7 @@ use crate::parts::{self, Tone, deliveries, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 use ops::admin::events::Kind;
 use ops::admin::events::shapes::{AttemptOutcome, DeliveryState, Trigger, Webhook};
@@ -87,7 +87,7 @@ pub async fn one(view: &View<'_>) -> Result<Screen> {
 }
 
 /// The form starts from the present values. The address stays empty, because answers hide parts of the address.
-fn change(view: &View, it: &Webhook) -> Markup {
+fn change(view: &View, it: &Webhook) -> Html {
     let ordered = it.ordered.to_string();
     let rate = it.rate_max.unwrap_or(0).to_string();
     let mode = mode(it);
@@ -106,7 +106,7 @@ fn change(view: &View, it: &Webhook) -> Markup {
     button(view, "change-webhook", &fields)
 }
 
-fn oauth(view: &View, it: &Webhook) -> Markup {
+fn oauth(view: &View, it: &Webhook) -> Html {
     let scopes = it.oauth_scopes.join(",");
     let token_url = it.oauth_token_url.as_deref().unwrap_or_default();
     let client = it.oauth_client_id.as_deref().unwrap_or_default();
@@ -121,7 +121,7 @@ fn mode(it: &Webhook) -> &'static str {
     if it.mode == WebhookMode::Binary { "binary" } else { "structured" }
 }
 
-fn notices(view: &View, it: &Webhook) -> Markup {
+fn notices(view: &View, it: &Webhook) -> Html {
     let count = it.failure_streak;
     let failing =
         say!(view, "Failures in a row: {count}. The webhook keeps trying.", "已连续失败 {count} 次，仍在重试。");
@@ -131,7 +131,7 @@ fn notices(view: &View, it: &Webhook) -> Markup {
     }
 }
 
-fn attempts(view: &View, attempts: &[WebhookAttempt]) -> Markup {
+fn attempts(view: &View, attempts: &[WebhookAttempt]) -> Html {
     let outcome = |it: &WebhookAttempt| {
         let (tone, word) = match it.outcome {
             AttemptOutcome::Delivered => (Tone::Good, DELIVERED),
@@ -175,7 +175,7 @@ fn attempts(view: &View, attempts: &[WebhookAttempt]) -> Markup {
         )
 }
 
-async fn flow(view: &View<'_>, it: &Webhook) -> Result<Markup> {
+async fn flow(view: &View<'_>, it: &Webhook) -> Result<Html> {
     let queue = Kind::Webhook.queue(&it.name);
     let mut triggers: Vec<Trigger> = view.ask("triggers").with("limit", TRIGGERS_MAX).rows().await?;
     triggers.retain(|trigger| trigger.targets.iter().any(|target| target.webhook.as_ref() == Some(&it.name)));
@@ -190,7 +190,7 @@ async fn flow(view: &View<'_>, it: &Webhook) -> Result<Markup> {
     Ok(parts::flow(view, (sources, ("No source", "没有来源")), centre, (ends, ("No endpoint", "没有端点"))))
 }
 
-fn settings(view: &View, it: &Webhook) -> Markup {
+fn settings(view: &View, it: &Webhook) -> Html {
     let unlimited = || html! { (view.t(("No limit", "不限"))) };
     let mut details = vec![
         (ADDRESS, html! { code { (text::long(&it.url)) } }),

@@ -10,7 +10,7 @@ use crate::parts::{self, Tone, hidden, icon, text};
 use crate::view::{Outcome, View};
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::queries::SqlPage;
 use ops::admin::{AdminError, Result};
 use ops::text::sql::{cell, csv_line, identifier, inert, is_number};
@@ -26,7 +26,7 @@ const SCRIPT_WAIT_MS: u64 = 500;
 const WAIT_MS: u64 = 15_000;
 
 /// The link from a topic's page.
-pub fn button(view: &View, topic: &str) -> Markup {
+pub fn button(view: &View, topic: &str) -> Html {
     html! { a.button href=(link(view, &first_rows(topic))) { (view.t(("Query", "查询"))) } }
 }
 
@@ -121,7 +121,7 @@ async fn listed(view: &View<'_>, statement: &str) -> Result<Vec<Vec<String>>> {
     }
 }
 
-fn no_worker(view: &View) -> Markup {
+fn no_worker(view: &View) -> Html {
     let title = ("SQL is not installed", "尚未安装 SQL");
     let sentence = (
         "SQL needs the program polylog-sql beside the broker's binary. The broker starts it without a restart.",
@@ -132,7 +132,7 @@ fn no_worker(view: &View) -> Markup {
     } }
 }
 
-fn editor(view: &View, statement: &str) -> Markup {
+fn editor(view: &View, statement: &str) -> Html {
     html! { form #editor .card method="post" action=(view.link("sql", &[])) {
         (hidden(&[("token", view.token)]))
         textarea name="statement" rows="7" required spellcheck="false" autocapitalize="off"
@@ -144,7 +144,7 @@ fn editor(view: &View, statement: &str) -> Markup {
     } }
 }
 
-fn side(view: &View, tables: Result<Vec<Vec<String>>>) -> Markup {
+fn side(view: &View, tables: Result<Vec<Vec<String>>>) -> Html {
     let body = match tables {
         Err(error) => html! { p.nothing lang="en" { (text::long(&error.text)) } },
         Ok(tables) if tables.is_empty() => {
@@ -163,7 +163,7 @@ fn side(view: &View, tables: Result<Vec<Vec<String>>>) -> Markup {
     parts::card(view.t(("Tables", "表")), html! {}, body)
 }
 
-async fn columns(view: &View<'_>, table: &str) -> Markup {
+async fn columns(view: &View<'_>, table: &str) -> Html {
     let described = listed(view, &format!("DESCRIBE {}", identifier(table))).await;
     html! { div.described { @match described {
         Ok(rows) => { @for row in rows { @if let [name, kind, ..] = &row[..] {
@@ -173,7 +173,7 @@ async fn columns(view: &View<'_>, table: &str) -> Markup {
     } } }
 }
 
-fn examples(view: &View, table: Option<&String>) -> Markup {
+fn examples(view: &View, table: Option<&String>) -> Html {
     let table = identifier(table.map_or("orders", String::as_str));
     let examples: [(Words, String); 3] = [
         (("The first records", "最早的消息"), format!("SELECT * FROM {table} LIMIT 100")),
@@ -198,7 +198,7 @@ fn examples(view: &View, table: Option<&String>) -> Markup {
 }
 
 /// Takes one step of a query: `run`, `fetch` or `cancel`.
-async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
+async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Html {
     let number = |name| form.get(name).parse::<u64>().unwrap_or(0);
     let id = form.get("id");
     let earlier_count = number("shown") as usize;
@@ -254,7 +254,7 @@ async fn result(view: &View<'_>, form: &Fields, wait_ms: u64) -> Markup {
     } }
 }
 
-fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Markup {
+fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Html {
     let kept_count = (count > ROWS_MAX).then(|| text::grouped(ROWS_MAX as u64));
     let count = text::grouped(count as u64);
     let progress = page.progress;
@@ -292,7 +292,7 @@ fn summary(view: &View, page: &SqlPage, count: usize, is_cut: bool) -> Markup {
     }
 }
 
-fn rows(page: &SqlPage) -> Markup {
+fn rows(page: &SqlPage) -> Html {
     let Some(columns) = page.columns.as_ref().filter(|_| page.failure.is_none()) else { return html! {} };
     html! { div.scroll tabindex="0" { table {
         thead { tr { @for column in columns {

@@ -6,7 +6,7 @@
 use super::text;
 use crate::view::{Ask, View};
 use crate::words::Words;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use ops::admin::history::History;
 use serde_json::json;
 use std::fmt::Write;
@@ -50,22 +50,22 @@ pub fn recent(points: &[Option<f64>]) -> Option<f64> {
     mean(&points[points.len().saturating_sub(3)..])
 }
 
-pub fn tiles(tiles: impl IntoIterator<Item = Markup>) -> Markup {
+pub fn tiles(tiles: impl IntoIterator<Item = Html>) -> Html {
     html! { div.tiles { @for tile in tiles { (tile) } } }
 }
 
 /// A figure with the trend of `points`.
-pub fn tile(view: &View, label: Words, stat: impl Render, points: &[Option<f64>]) -> Markup {
+pub fn tile(view: &View, label: Words, stat: impl ToHtml, points: &[Option<f64>]) -> Html {
     html! { div.card.tile { (tile_body(view, label, stat, points)) } }
 }
 
 /// Like [`tile`], with a link to the figure's cause.
-pub fn tile_to(view: &View, address: &str, label: Words, stat: impl Render, points: &[Option<f64>]) -> Markup {
+pub fn tile_to(view: &View, address: &str, label: Words, stat: impl ToHtml, points: &[Option<f64>]) -> Html {
     html! { a.card.tile href=(address) { (tile_body(view, label, stat, points)) } }
 }
 
 /// The chart of arriving and delivered messages.
-pub fn traffic(view: &View, history: &History) -> Markup {
+pub fn traffic(view: &View, history: &History) -> Html {
     let line = |title, colour, name| Line { title: view.t(title), colour, points: series(history, name) };
     chart(
         view,
@@ -76,12 +76,12 @@ pub fn traffic(view: &View, history: &History) -> Markup {
 }
 
 /// The chart of one series.
-pub fn single(view: &View, title: Words, history: &History, name: &str) -> Markup {
+pub fn single(view: &View, title: Words, history: &History, name: &str) -> Html {
     chart(view, title, history, &[Line { title: view.t(title), colour: "accent", points: series(history, name) }])
 }
 
 /// A card with lines that share the steps of `history`.
-pub fn chart(view: &View, title: Words, history: &History, lines: &[Line]) -> Markup {
+pub fn chart(view: &View, title: Words, history: &History, lines: &[Line]) -> Html {
     let count = lines.iter().map(|line| span(line.points)).max().unwrap_or(POINTS_MIN);
     let shown: Vec<_> = lines.iter().map(|line| thinned(line.points, count)).collect();
     let step_ms = history.step_ms * count.div_ceil(POINTS_MAX) as u64;
@@ -115,7 +115,7 @@ fn range(view: &View) -> (&'static str, u64, Words) {
     RANGES.into_iter().find(|range| range.0 == view.query.get("range")).unwrap_or(RANGES[0])
 }
 
-fn tile_body(view: &View, label: Words, stat: impl Render, points: &[Option<f64>]) -> Markup {
+fn tile_body(view: &View, label: Words, stat: impl ToHtml, points: &[Option<f64>]) -> Html {
     let shown = thinned(points, points.iter().skip_while(|point| point.is_none()).count().max(2));
     html! {
         small { (view.t(label)) }
@@ -157,7 +157,7 @@ fn ceiling<'a>(points: impl IntoIterator<Item = &'a Option<f64>>) -> f64 {
         .unwrap_or(10.0 * unit)
 }
 
-fn curve(points: &[Option<f64>], top: f64, is_filled: bool) -> Markup {
+fn curve(points: &[Option<f64>], top: f64, is_filled: bool) -> Html {
     let step = WIDTH / (points.len().max(2) - 1) as f64;
     let placed = points.iter().zip(0u32..);
     let placed: Vec<_> = placed.map(|(y, x)| y.map(|y| (f64::from(x) * step, HEIGHT - y / top * HEIGHT))).collect();

@@ -3,11 +3,11 @@
 
 use super::{Tone, icon, state, text};
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::events::shapes::{DeliveryState, TestedEvent};
 use ops::admin::messages::Payload;
 
-pub fn badge(view: &View, of: DeliveryState) -> Markup {
+pub fn badge(view: &View, of: DeliveryState) -> Html {
     let (tone, word) = match of {
         DeliveryState::Running => (Tone::Good, ("Running", "运行中")),
         DeliveryState::Failing => (Tone::Warn, ("Failing", "调用失败")),
@@ -18,12 +18,12 @@ pub fn badge(view: &View, of: DeliveryState) -> Markup {
     state(tone, view.t(word))
 }
 
-pub fn owner(view: &View, user: Option<&str>) -> Markup {
+pub fn owner(view: &View, user: Option<&str>) -> Html {
     user.map_or_else(|| html! { (view.t(("The operator, with every right", "运维者（拥有全部权限）"))) }, text::name)
 }
 
 /// A sentence in the viewer's language, and the broker's own words behind that sentence.
-pub fn notice(tone: Tone, sentence: &str, detail: Option<&str>) -> Markup {
+pub fn notice(tone: Tone, sentence: &str, detail: Option<&str>) -> Html {
     let (class, picture) = tone.parts();
     html! { p class={ "notice " (class) } {
         (icon(picture))
@@ -31,7 +31,7 @@ pub fn notice(tone: Tone, sentence: &str, detail: Option<&str>) -> Markup {
     } }
 }
 
-pub fn pause_notice(view: &View, of: DeliveryState, reason: Option<&str>) -> Markup {
+pub fn pause_notice(view: &View, of: DeliveryState, reason: Option<&str>) -> Html {
     match of {
         DeliveryState::Stopped => {
             notice(Tone::Bad, view.t(("The broker has stopped the delivery:", "服务器已停止投递：")), reason)
@@ -43,7 +43,7 @@ pub fn pause_notice(view: &View, of: DeliveryState, reason: Option<&str>) -> Mar
 }
 
 /// Each event with its verdict, and the data for each target.
-pub fn tested(view: &View, events: &[TestedEvent]) -> Markup {
+pub fn tested(view: &View, events: &[TestedEvent]) -> Html {
     let code = |payload: &Payload| html! { pre { (text::visible(&payload.data, usize::MAX)) } };
     html! {
         @if events.is_empty() {

@@ -4,13 +4,13 @@
 use super::{icon, text};
 use crate::view::View;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::schemas::shapes::{LineChange, SchemaLine};
 
 /// Unchanged lines stay within this distance of a change, and a longer range folds into one line.
 const CONTEXT_LINES: usize = 8;
 
-pub fn lines(view: &View, lines: &[SchemaLine]) -> Markup {
+pub fn lines(view: &View, lines: &[SchemaLine]) -> Html {
     let is_changed = |line: &SchemaLine| line.change != LineChange::Kept;
     let is_near =
         |at: usize| lines[at.saturating_sub(CONTEXT_LINES)..].iter().take(2 * CONTEXT_LINES + 1).any(is_changed);
@@ -32,7 +32,7 @@ pub fn lines(view: &View, lines: &[SchemaLine]) -> Markup {
 }
 
 /// Says `fits` if there is no problem, and otherwise `breaks` with the problems.
-pub fn verdict(problems: &[String], fits: &str, breaks: &str) -> Markup {
+pub fn verdict(problems: &[String], fits: &str, breaks: &str) -> Html {
     html! {
         @if problems.is_empty() { p.notice.good { (icon(lu::LuCircleCheck)) (fits) } } @else {
             div.notice.warn { (icon(lu::LuTriangleAlert)) div {

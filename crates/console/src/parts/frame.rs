@@ -6,7 +6,7 @@ use crate::actions;
 use crate::view::View;
 use crate::words::{Look, Theme, Words};
 use icondata_lu as lu;
-use maud::{DOCTYPE, Markup, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 use ops::docs::{self, Link};
 
 /// A page of the sidebar: its path, title and icon, the operation that the viewer needs, and its help.
@@ -61,23 +61,23 @@ pub struct Screen {
     /// The path of the sidebar's entry.
     section: &'static str,
     title: String,
-    state: Markup,
-    buttons: Markup,
-    body: Markup,
+    state: Html,
+    buttons: Html,
+    body: Html,
     is_live: bool,
 }
 
 impl Screen {
-    pub fn new(section: &'static str, title: &str, body: Markup) -> Screen {
+    pub fn new(section: &'static str, title: &str, body: Html) -> Screen {
         Screen { section, title: text::visible(title, 96), state: html! {}, buttons: html! {}, body, is_live: true }
     }
 
     /// The sentence below the title.
-    pub fn state(self, state: impl Render) -> Screen {
-        Screen { state: state.render(), ..self }
+    pub fn state(self, state: impl ToHtml) -> Screen {
+        Screen { state: state.to_html(), ..self }
     }
 
-    pub fn buttons(self, buttons: Markup) -> Screen {
+    pub fn buttons(self, buttons: Html) -> Screen {
         Screen { buttons, ..self }
     }
 
@@ -87,7 +87,7 @@ impl Screen {
     }
 }
 
-pub fn document(look: Look, title: &str, body: Markup) -> String {
+pub fn document(look: Look, title: &str, body: Html) -> String {
     let page = html! { (DOCTYPE) html lang=(look.t(("en", "zh-CN"))) class=(look.theme.name()) {
         head {
             meta charset="utf-8";
@@ -102,12 +102,12 @@ pub fn document(look: Look, title: &str, body: Markup) -> String {
     page.into_string()
 }
 
-pub fn logo() -> Markup {
+pub fn logo() -> Html {
     html! { img src=(assets::address("icon.svg")) alt="" width="28" height="28"; }
 }
 
 /// The buttons for language and theme, which return to the address `next`.
-pub fn look_buttons(look: Look, next: &str) -> Markup {
+pub fn look_buttons(look: Look, next: &str) -> Html {
     let (picture, theme, label) = match look.theme {
         Theme::System => (lu::LuSunMoon, Theme::Dark, ("Use the dark theme", "使用深色外观")),
         Theme::Dark => (lu::LuMoon, Theme::Light, ("Use the light theme", "使用浅色外观")),
@@ -177,7 +177,7 @@ pub fn page(view: &View, screen: Screen) -> String {
     document(view.look, &screen.title, body)
 }
 
-fn missing_nodes(view: &View) -> Markup {
+fn missing_nodes(view: &View) -> Html {
     let nodes: Vec<String> = view.missing_nodes().iter().map(u64::to_string).collect();
     let ids = nodes.join(view.t((", ", "、")));
     let sentence = match nodes.len() {
@@ -196,7 +196,7 @@ fn missing_nodes(view: &View) -> Markup {
     html! { p.notice.warn { (icon(lu::LuTriangleAlert)) (sentence) } }
 }
 
-fn bell(view: &View) -> Markup {
+fn bell(view: &View) -> Html {
     let count = if view.alerts.len() > 99 { "99+".to_owned() } else { view.alerts.len().to_string() };
     let label = say!(view, "Firing alerts: {count}", "{count} 条告警正在触发");
     let tone = view.alerts.first().map(|alert| super::severity_tone(alert.severity).parts().0);
@@ -205,7 +205,7 @@ fn bell(view: &View) -> Markup {
     }
 }
 
-fn sidebar(view: &View, current: &str) -> Markup {
+fn sidebar(view: &View, current: &str) -> Html {
     html! { aside #side popover {
         a.brand href=(view.link("", &[])) {
             (logo()) span { strong { "Polylog" } small title=(view.t(("Cluster", "集群"))) { (view.cluster_name) } }

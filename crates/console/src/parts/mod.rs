@@ -17,7 +17,7 @@ pub mod text;
 use crate::view::View;
 use crate::words::{Look, Words};
 use icondata_lu as lu;
-use maud::{Markup, PreEscaped, Render, html};
+use maud::{Html, ToHtml, html};
 use ops::admin::{AdminError, ErrorKind, Result};
 use ops::alerts::AlertSeverity;
 
@@ -55,42 +55,42 @@ pub fn severity_tone(severity: AlertSeverity) -> Tone {
     }
 }
 
-pub fn icon(icon: Icon) -> Markup {
-    html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { (PreEscaped(icon.data)) } }
+pub fn icon(icon: Icon) -> Html {
+    html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { (Html::from_already_escaped_const(icon.data)) } }
 }
 
 /// A state is always an icon, a word and a colour.
-pub fn state(tone: Tone, word: &str) -> Markup {
+pub fn state(tone: Tone, word: &str) -> Html {
     let (class, picture) = tone.parts();
     html! { span class={ "badge " (class) } { (icon(picture)) (word) } }
 }
 
-pub fn badge(word: &str) -> Markup {
+pub fn badge(word: &str) -> Html {
     html! { span.badge { (text::name(word)) } }
 }
 
-pub fn protocol(name: &str) -> Markup {
+pub fn protocol(name: &str) -> Html {
     match PROTOCOLS.iter().find(|(known, _)| name.starts_with(known)) {
         Some((class, title)) => html! { span class={ "badge " (class) } { (title) } },
         None => badge(name),
     }
 }
 
-pub fn yes_no(view: &View, is_so: bool) -> Markup {
+pub fn yes_no(view: &View, is_so: bool) -> Html {
     html! { (view.t(if is_so { ("Yes", "是") } else { ("No", "否") })) }
 }
 
 /// A link to the page of a named object.
-pub fn object(view: &View, page: &str, name: &str) -> Markup {
+pub fn object(view: &View, page: &str, name: &str) -> Html {
     html! { a href=(view.link(page, &[("name", name)])) { (text::name(name)) } }
 }
 
-pub fn hidden(fields: &[(&str, &str)]) -> Markup {
+pub fn hidden(fields: &[(&str, &str)]) -> Html {
     html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
 }
 
 /// Gives a text field a picker for a date and a time. The script copies the picked time into the field.
-pub fn with_time_picker(view: &View, input: Markup) -> Markup {
+pub fn with_time_picker(view: &View, input: Html) -> Html {
     let zone = view.zone.name();
     let label = say!(view, "Pick a time in {zone}", "选择时间（{zone}）");
     html! { div.timed {
@@ -100,18 +100,18 @@ pub fn with_time_picker(view: &View, input: Markup) -> Markup {
     } }
 }
 
-pub fn card(title: &str, aside: Markup, body: Markup) -> Markup {
+pub fn card(title: &str, aside: Html, body: Html) -> Html {
     html! { section.card { header { h2 { (title) } (aside) } (body) } }
 }
 
 /// Labelled values.
-pub fn details(view: &View, title: Words, details: Vec<(Words, Markup)>) -> Markup {
+pub fn details(view: &View, title: Words, details: Vec<(Words, Html)>) -> Html {
     let list = html! { dl { @for (label, value) in details { div { dt { (view.t(label)) } dd { (value) } } } } };
     card(view.t(title), html! {}, list)
 }
 
 /// Settings, headers and other values whose names the user chose.
-pub fn pairs<K: AsRef<str>>(pairs: impl IntoIterator<Item = (K, String)>) -> Markup {
+pub fn pairs<K: AsRef<str>>(pairs: impl IntoIterator<Item = (K, String)>) -> Html {
     let pairs: Vec<_> = pairs.into_iter().collect();
     html! {
         @if pairs.is_empty() { (text::none()) }
@@ -121,12 +121,12 @@ pub fn pairs<K: AsRef<str>>(pairs: impl IntoIterator<Item = (K, String)>) -> Mar
     }
 }
 
-pub fn arguments(fields: &ops::admin::Fields) -> Markup {
+pub fn arguments(fields: &ops::admin::Fields) -> Html {
     pairs(fields.iter().map(|(name, value)| (name, text::plain(value))))
 }
 
 /// Returns the links of a page's tabs, and the chosen tab. The first tab is the default.
-pub fn tabs(view: &View, tabs: &[(&'static str, Words)]) -> (Markup, &'static str) {
+pub fn tabs(view: &View, tabs: &[(&'static str, Words)]) -> (Html, &'static str) {
     let chosen = tabs.iter().find(|tab| tab.0 == view.query.get("tab")).or(tabs.first()).map_or("", |tab| tab.0);
     let mut kept = view.fields_without(&[]);
     kept.retain(|(name, _)| matches!(*name, "name" | "protocol" | "range" | "node"));
@@ -138,7 +138,7 @@ pub fn tabs(view: &View, tabs: &[(&'static str, Words)]) -> (Markup, &'static st
 }
 
 /// A command with a button that copies the command.
-pub fn command(look: Look, line: &str) -> Markup {
+pub fn command(look: Look, line: &str) -> Html {
     html! { div.command {
         code { (line) }
         button.tool.copy type="button" hidden aria-label=(look.t(("Copy the command", "复制命令"))) {
@@ -147,17 +147,17 @@ pub fn command(look: Look, line: &str) -> Markup {
     } }
 }
 
-pub fn empty(picture: Icon, title: &str, more: impl Render) -> Markup {
+pub fn empty(picture: Icon, title: &str, more: impl ToHtml) -> Html {
     html! { div.empty { span.halo { (icon(picture)) } h2 { (title) } (more) } }
 }
 
 /// Says what belongs on an empty page.
-pub fn nothing(view: &View, picture: Icon, title: Words, sentence: Words, offer: Markup) -> Markup {
+pub fn nothing(view: &View, picture: Icon, title: Words, sentence: Words, offer: Html) -> Html {
     empty(picture, view.t(title), html! { p { (view.t(sentence)) } (offer) })
 }
 
 /// Like [`nothing`], for objects that permissions can hide. The title would be a lie to a user who sees only some.
-pub fn no_objects(view: &View, picture: Icon, title: Words, sentence: Words, offer: Markup) -> Markup {
+pub fn no_objects(view: &View, picture: Icon, title: Words, sentence: Words, offer: Html) -> Html {
     match view.capabilities().sees_all() {
         true => nothing(view, picture, title, sentence, offer),
         false => {
@@ -167,7 +167,7 @@ pub fn no_objects(view: &View, picture: Icon, title: Words, sentence: Words, off
 }
 
 /// Tells a user with limited permissions that counts and searches leave things out.
-pub fn partial_view(view: &View) -> Markup {
+pub fn partial_view(view: &View) -> Html {
     html! { @if !view.capabilities().sees_all() { p.notice.idle { (icon(lu::LuEyeOff)) (view.t(PARTIAL_VIEW)) } } }
 }
 
@@ -177,7 +177,7 @@ const PARTIAL_VIEW: Words = (
 );
 
 /// Says why something is missing. The technical detail stays English.
-pub fn failure(look: Look, error: &AdminError) -> Markup {
+pub fn failure(look: Look, error: &AdminError) -> Html {
     let (class, picture, title) = match error.kind {
         ErrorKind::Forbidden | ErrorKind::Unauthenticated => ("warn", lu::LuLock, ("No permission", "没有权限")),
         ErrorKind::NotFound => ("idle", lu::LuSearchX, ("Not found, or hidden from you", "不存在，或你无权查看")),
@@ -189,12 +189,12 @@ pub fn failure(look: Look, error: &AdminError) -> Markup {
 }
 
 /// A part of a page that may fail alone.
-pub fn or_failure(view: &View, part: Result<Markup>) -> Markup {
+pub fn or_failure(view: &View, part: Result<Html>) -> Html {
     part.unwrap_or_else(|error| failure(view.look, &error))
 }
 
 /// A horizontal bar of `part` against `whole`.
-pub fn bar(part: u64, whole: u64) -> Markup {
+pub fn bar(part: u64, whole: u64) -> Html {
     let percent = (100.0 * part as f64 / whole.max(1) as f64).min(100.0);
     html! { svg.bar aria-hidden="true" {
         rect.track width="100%" height="100%" rx="3" {}
@@ -203,13 +203,13 @@ pub fn bar(part: u64, whole: u64) -> Markup {
 }
 
 /// One box of a diagram.
-pub fn node(picture: Icon, title: Markup, note: impl Render) -> Markup {
+pub fn node(picture: Icon, title: Html, note: impl ToHtml) -> Html {
     html! { div.node { (icon(picture)) div { (title) small { (note) } } } }
 }
 
 /// A diagram of where messages come from and where they go. Each side has a sentence for the case of no box.
-pub fn flow(view: &View, from: (Vec<Markup>, Words), centre: Markup, to: (Vec<Markup>, Words)) -> Markup {
-    let side = |class: &str, (boxes, nothing): (Vec<Markup>, Words)| {
+pub fn flow(view: &View, from: (Vec<Html>, Words), centre: Html, to: (Vec<Html>, Words)) -> Html {
+    let side = |class: &str, (boxes, nothing): (Vec<Html>, Words)| {
         let more = boxes.len().saturating_sub(BOXES_MAX);
         html! { ul class=(class) {
             @for node in boxes.iter().take(BOXES_MAX) { li { (node) } }

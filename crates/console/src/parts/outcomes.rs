@@ -3,10 +3,10 @@
 
 use super::{Tone, state, text};
 use crate::view::View;
-use maud::Markup;
+use maud::Html;
 use ops::admin::dead_letters::shapes::JobOutcome;
 
-pub fn finished(view: &View, outcome: JobOutcome) -> Markup {
+pub fn finished(view: &View, outcome: JobOutcome) -> Html {
     let (tone, words) = match outcome {
         JobOutcome::Sent => (Tone::Good, ("Sent", "已发送")),
         JobOutcome::Discarded => (Tone::Idle, ("Discarded", "已丢弃")),
@@ -20,7 +20,7 @@ pub fn finished(view: &View, outcome: JobOutcome) -> Markup {
     state(tone, view.t(words))
 }
 
-pub fn planned(view: &View, outcome: JobOutcome) -> Markup {
+pub fn planned(view: &View, outcome: JobOutcome) -> Html {
     match outcome {
         JobOutcome::Sent => state(Tone::Good, view.t(("Will be sent", "将发送"))),
         JobOutcome::Discarded => state(Tone::Warn, view.t(("Will be discarded", "将丢弃"))),

@@ -3,7 +3,7 @@
 
 use super::text;
 use crate::view::View;
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use ops::admin::Fields;
 use ops::admin::inspect::StoredMessage;
 use ops::admin::messages::{Encoding, Payload};
@@ -14,7 +14,7 @@ use ops::text::body::{Form, forms, show};
 const FOLDS_MAX: usize = 16;
 
 /// Shows the stored bytes in the `wanted` form. The default is the decoded value, or else the most fitting form.
-pub fn body(view: &View, payload: &Payload, wanted: Option<Form>) -> Markup {
+pub fn body(view: &View, payload: &Payload, wanted: Option<Form>) -> Html {
     let (shown, is_cut) = match (wanted, &payload.decoded) {
         (None, Some(Decoded { json: Some(json), truncated, .. })) => (folding(json.as_bytes()), *truncated),
         (None, Some(Decoded { text: Some(text), truncated, .. })) => (lines(text), *truncated),
@@ -36,7 +36,7 @@ pub fn body(view: &View, payload: &Payload, wanted: Option<Form>) -> Markup {
 }
 
 /// The headers with their line breaks. Says so where a value has more than `bytes_max`, or where headers are missing.
-pub fn headers(view: &View, message: &StoredMessage, bytes_max: usize) -> Markup {
+pub fn headers(view: &View, message: &StoredMessage, bytes_max: usize) -> Html {
     let rows = message.headers.iter().map(|header| {
         let Some(value) = &header.value else { return (header.name.as_str(), super::badge("null")) };
         let start = &value.data[..value.data.floor_char_boundary(bytes_max)];
@@ -52,7 +52,7 @@ pub fn headers(view: &View, message: &StoredMessage, bytes_max: usize) -> Markup
 }
 
 /// A protocol's properties, or the attributes of an event. The names in `first` lead.
-pub fn properties(view: &View, properties: &Fields, first: &[&str]) -> Markup {
+pub fn properties(view: &View, properties: &Fields, first: &[&str]) -> Html {
     let mut rows: Vec<_> = properties.iter().collect();
     rows.sort_by_key(|(name, _)| first.iter().position(|it| it == name).unwrap_or(first.len()));
     fields(rows.into_iter().map(|(name, value)| match value.as_i64() {
@@ -61,7 +61,7 @@ pub fn properties(view: &View, properties: &Fields, first: &[&str]) -> Markup {
     }))
 }
 
-fn fields<'a>(rows: impl ExactSizeIterator<Item = (&'a str, Markup)>) -> Markup {
+fn fields<'a>(rows: impl ExactSizeIterator<Item = (&'a str, Html)>) -> Html {
     html! { @if rows.len() > 0 {
         dl.fields { @for (name, value) in rows { div { dt { (text::name(name)) } dd { (value) } } } }
     } }
@@ -73,13 +73,13 @@ fn start_of(view: &View, payload: &Payload) -> String {
 }
 
 /// Keeps line breaks and tabs, and spells out every other hidden character.
-fn lines(value: &str) -> Markup {
+fn lines(value: &str) -> Html {
     let line = |line: &str| line.split('\t').map(|it| text::visible(it, usize::MAX)).collect::<Vec<_>>().join("\t");
     html! { bdi { (value.split('\n').map(line).collect::<Vec<_>>().join("\n")) } }
 }
 
 /// Indented JSON, in which each object and each array folds. The text may lack its end.
-fn folding(json: &[u8]) -> Markup {
+fn folding(json: &[u8]) -> Html {
     let mut out = String::new();
     let mut depth = 0;
     for line in show(json, Form::Json).lines() {
@@ -94,5 +94,5 @@ fn folding(json: &[u8]) -> Markup {
         };
         depth -= usize::from(closes);
     }
-    html! { div.json { (PreEscaped(out + &"</details>".repeat(depth.min(FOLDS_MAX)))) } }
+    html! { div.json { (Html::from_already_escaped(out + &"</details>".repeat(depth.min(FOLDS_MAX)))) } }
 }

@@ -5,7 +5,7 @@ use super::{hidden, icon, text};
 use crate::view::View;
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::Result;
 
 /// One field of a question.
@@ -28,7 +28,7 @@ impl<'a> Entry<'a> {
 }
 
 /// `answer` is `None` until the viewer has asked.
-pub fn card(view: &View, title: Words, entries: &[Entry], verb: Words, answer: Option<Result<Markup>>) -> Markup {
+pub fn card(view: &View, title: Words, entries: &[Entry], verb: Words, answer: Option<Result<Html>>) -> Html {
     let names: Vec<&str> = entries.iter().map(|entry| entry.name).collect();
     let body = html! {
         form class="question" action={ (view.path) "#question" } {

@@ -6,7 +6,7 @@ use crate::list::{EXPORTS, FILTER_PREFIX};
 use crate::view::{List, View};
 use crate::words::Words;
 use icondata_lu as lu;
-use maud::{Markup, PreEscaped, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ pub struct Table<'a, T> {
     columns: Vec<Column>,
     /// Only the main list of a page sorts, because the address has room for one order.
     is_list: bool,
-    header: Markup,
+    header: Html,
     /// The buttons that act on the selected rows, and the checkbox of each row.
-    pub selection: Option<(Markup, Vec<Markup>)>,
+    pub selection: Option<(Html, Vec<Html>)>,
 }
 
 struct Column {
@@ -32,7 +32,7 @@ struct Column {
     /// The column of `/v1` by which a list filters and sorts.
     field: Option<&'static str>,
     words: &'static [&'static str],
-    cells: Vec<Markup>,
+    cells: Vec<Html>,
 }
 
 impl<'a, T> Table<'a, T> {
@@ -40,15 +40,15 @@ impl<'a, T> Table<'a, T> {
         Table { view, rows, columns: Vec::new(), is_list: false, header: html! {}, selection: None }
     }
 
-    pub fn text<R: Render>(self, title: Words, cell: impl Fn(&'a T) -> R) -> Self {
+    pub fn text<R: ToHtml>(self, title: Words, cell: impl Fn(&'a T) -> R) -> Self {
         self.column(title, None, cell)
     }
 
-    pub fn number<R: Render>(self, title: Words, cell: impl Fn(&'a T) -> R) -> Self {
+    pub fn number<R: ToHtml>(self, title: Words, cell: impl Fn(&'a T) -> R) -> Self {
         self.column(title, Some("number"), cell)
     }
 
-    pub fn actions(self, cell: impl Fn(&'a T) -> Markup) -> Self {
+    pub fn actions(self, cell: impl Fn(&'a T) -> Html) -> Self {
         self.column(("Actions", "操作"), Some("row-actions"), cell)
     }
 
@@ -67,31 +67,31 @@ impl<'a, T> Table<'a, T> {
     }
 
     /// A column that only illustrates its row, such as a bar or a link to the help.
-    pub fn aside<R: Render>(self, title: Words, cell: impl Fn(&'a T) -> R) -> Self {
+    pub fn aside<R: ToHtml>(self, title: Words, cell: impl Fn(&'a T) -> R) -> Self {
         self.column(title, Some("aside"), cell)
     }
 
     /// Like [`Table::listing`], for the list on the page of one object.
-    pub fn titled_listing(self, list: &List<T>, title: Words, buttons: Markup, nothing: Words) -> Markup {
+    pub fn titled_listing(self, list: &List<T>, title: Words, buttons: Html, nothing: Words) -> Html {
         let header = html! { header { h2 { (self.view.t(title)) } (buttons) } };
         let nothing = html! { (header) p.nothing { (self.view.t(nothing)) } };
         Table { header, ..self }.listing(list, nothing)
     }
 
     /// A card with a title. The sentence `nothing` replaces an empty table.
-    pub fn card(self, title: Words, nothing: Words) -> Markup {
+    pub fn card(self, title: Words, nothing: Words) -> Html {
         self.card_with(title, html! {}, nothing)
     }
 
     /// Like [`Table::card`], with buttons beside the title.
-    pub fn card_with(self, title: Words, buttons: Markup, nothing: Words) -> Markup {
+    pub fn card_with(self, title: Words, buttons: Html, nothing: Words) -> Html {
         let view = self.view;
         let body = html! { @if self.rows.is_empty() { p.nothing { (view.t(nothing)) } } @else { (self) } };
         super::card(view.t(title), buttons, body)
     }
 
     /// The card of a page's main list. `nothing` appears when no object exists.
-    pub fn listing(mut self, list: &List<T>, nothing: Markup) -> Markup {
+    pub fn listing(mut self, list: &List<T>, nothing: Html) -> Html {
         self.is_list = true;
         for Column { title, class, field, .. } in &self.columns {
             debug_assert!(field.is_some() || matches!(class, Some("aside" | "row-actions")), "{title} needs `by`");
@@ -124,7 +124,7 @@ impl<'a, T> Table<'a, T> {
         } }
     }
 
-    fn toolbar(&self, list: &List<T>) -> Markup {
+    fn toolbar(&self, list: &List<T>) -> Html {
         let view = self.view;
         let label = view.t(("Filter by name", "按名称筛选"));
         let hint = (
@@ -167,8 +167,8 @@ impl<'a, T> Table<'a, T> {
         } }
     }
 
-    fn column<R: Render>(mut self, title: Words, class: Option<&'static str>, cell: impl Fn(&'a T) -> R) -> Self {
-        let cells = self.rows.iter().map(|row| cell(row).render()).collect();
+    fn column<R: ToHtml>(mut self, title: Words, class: Option<&'static str>, cell: impl Fn(&'a T) -> R) -> Self {
+        let cells = self.rows.iter().map(|row| cell(row).to_html()).collect();
         self.columns.push(Column { title: self.view.t(title), class, field: None, words: &[], cells });
         self
     }
@@ -182,7 +182,7 @@ fn unfiltered<'a>(view: &'a View) -> Vec<(&'a str, &'a str)> {
 }
 
 impl Column {
-    fn filter(&self, view: &View, rows: &[Value]) -> Markup {
+    fn filter(&self, view: &View, rows: &[Value]) -> Html {
         let Some(field) = self.field else { return html! {} };
         let name = format!("{FILTER_PREFIX}{field}");
         // A cell may show another word than `/v1` has, such as a translation. The browser suggests by both words.
@@ -191,7 +191,7 @@ impl Column {
             let cell = ops::columns::at(row, field);
             let word = ops::columns::text(cell);
             if (cell.is_string() || cell.is_boolean()) && super::text::short(&word) == word {
-                words.insert(word, shown.0.split(['<', '>']).step_by(2).collect());
+                words.insert(word, shown.clone().into_string().split(['<', '>']).step_by(2).collect());
             }
         }
         html! { div.field {
@@ -199,14 +199,14 @@ impl Column {
             input id=(name) name=(name) value=(view.query.get(&name)) list={ (name) ".words" } autocomplete="off";
             datalist id={ (name) ".words" } {
                 @if words.len() <= SUGGESTIONS_MAX {
-                    @for (word, label) in words { option value=(word) { (PreEscaped(label)) } }
+                    @for (word, label) in words { option value=(word) { (Html::from_already_escaped(label)) } }
                 }
             }
         } }
     }
 
     /// The first click puts the largest number or the first text on top, and the second click reverses the order.
-    fn heading(&self, view: &View, sorts: bool) -> Markup {
+    fn heading(&self, view: &View, sorts: bool) -> Html {
         let Some(field) = self.field.filter(|_| sorts) else {
             return html! { th class=[self.class] scope="col" { span { (self.title) } } };
         };
@@ -222,10 +222,10 @@ impl Column {
     }
 }
 
-impl<T> Render for Table<'_, T> {
-    fn render(&self) -> Markup {
+impl<T> ToHtml for Table<'_, T> {
+    fn append_html_to(&self, output: &mut Output) {
         let boxes = self.selection.as_ref().filter(|_| self.is_list).map(|(_, boxes)| boxes);
-        html! { div.scroll tabindex="0" { table.blocks[self.columns.len() > PHONE_COLUMNS_MAX] {
+        let table = html! { div.scroll tabindex="0" { table.blocks[self.columns.len() > PHONE_COLUMNS_MAX] {
             thead { tr { @for column in &self.columns { (column.heading(self.view, self.is_list)) } } }
             tbody { @for index in 0..self.rows.len() { tr { @for (at, column) in self.columns.iter().enumerate() {
                 td class=[column.class] data-title=(column.title) {
@@ -233,6 +233,7 @@ impl<T> Render for Table<'_, T> {
                     (column.cells[index])
                 }
             } } } }
-        } } }
+        } } };
+        output.push(table);
     }
 }

@@ -2,7 +2,7 @@
 //! Names, payloads and numbers as people read them. A shortened value keeps its exact form in the tooltip.
 
 use crate::view::View;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ops::admin::messages::{Encoding, Payload};
 use ops::admin::schemas::Decoded;
 use ops::text::moment::write_rfc3339;
@@ -39,24 +39,24 @@ pub fn long(text: &str) -> String {
     visible(text, TOOLTIP_CHARS_MAX)
 }
 
-pub fn none() -> Markup {
+pub fn none() -> Html {
     html! { span.muted { "–" } }
 }
 
-pub fn name(text: &str) -> Markup {
+pub fn name(text: &str) -> Html {
     let is_cut = text.chars().count() > NAME_CHARS_MAX;
     html! { @if text.is_empty() { (none()) } @else { bdi title=[is_cut.then(|| long(text))] { (short(text)) } } }
 }
 
-pub fn code(text: &str) -> Markup {
+pub fn code(text: &str) -> Html {
     html! { code { (name(text)) } }
 }
 
-pub fn maybe<T>(value: Option<T>, show: impl FnOnce(T) -> Markup) -> Markup {
+pub fn maybe<T>(value: Option<T>, show: impl FnOnce(T) -> Html) -> Html {
     value.map_or_else(none, show)
 }
 
-pub fn names<T: ToString>(values: impl IntoIterator<Item = T>) -> Markup {
+pub fn names<T: ToString>(values: impl IntoIterator<Item = T>) -> Html {
     name(&values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", "))
 }
 
@@ -79,20 +79,20 @@ pub fn rounded(number: f64) -> String {
     }
 }
 
-pub fn count(number: impl Into<u64>) -> Markup {
+pub fn count(number: impl Into<u64>) -> Html {
     let number = number.into();
     html! { span.muted[number == 0] title=[(number >= 10_000).then(|| grouped(number))] { (rounded(number as f64)) } }
 }
 
-pub fn rate(per_s: f64) -> Markup {
+pub fn rate(per_s: f64) -> Html {
     html! { span.muted[per_s == 0.0] { (rounded(per_s)) span.unit { "/s" } } }
 }
 
-pub fn bytes(number: u64) -> Markup {
+pub fn bytes(number: u64) -> Html {
     html! { span.muted[number == 0] title={ (grouped(number)) " B" } { (ops::text::bytes(number)) } }
 }
 
-pub fn offset(number: u64) -> Markup {
+pub fn offset(number: u64) -> Html {
     html! { code { (number) } }
 }
 
@@ -103,7 +103,7 @@ pub fn duration(view: &View, ms: u64) -> String {
 }
 
 /// A moment as its distance from now.
-pub fn moment(view: &View, at_ms: u64) -> Markup {
+pub fn moment(view: &View, at_ms: u64) -> Html {
     let span = duration(view, view.now_ms.abs_diff(at_ms));
     let exact = write_rfc3339(at_ms as i64);
     let text = match at_ms > view.now_ms {
@@ -114,14 +114,14 @@ pub fn moment(view: &View, at_ms: u64) -> Markup {
 }
 
 /// A moment in the viewer's time zone. Every time field takes this text.
-pub fn time(view: &View, at_ms: i64) -> Markup {
+pub fn time(view: &View, at_ms: i64) -> Html {
     maybe(view.zone.write(at_ms), |text| {
         html! { time datetime=[write_rfc3339(at_ms)] title=(view.zone.name()) { (text) } }
     })
 }
 
 /// The start of a payload, on one line.
-pub fn preview(payload: &Payload) -> Markup {
+pub fn preview(payload: &Payload) -> Html {
     let decoded = payload.decoded.as_ref().and_then(Decoded::value);
     let start: String = payload.readable().chars().take(160).collect();
     html! {
@@ -131,7 +131,7 @@ pub fn preview(payload: &Payload) -> Markup {
 }
 
 /// Links to the schema that a payload names, and says why the payload does not fit.
-pub fn schema(view: &View, decoded: &Decoded) -> Markup {
+pub fn schema(view: &View, decoded: &Decoded) -> Html {
     let Some(id) = decoded.schema_id.map(|id| id.to_string()) else {
         return html! { (view.t(("decompressed", "已解压"))) };
     };

@@ -50,6 +50,6 @@ fn shape(binding: &Binding) -> Option<UserShape> {
     binding.key.iter().find(|byte| matches!(byte, b'*' | b'#'))?;
     let wildcard = |word: &&[u8]| if let [sign @ (b'*' | b'#')] = word { *sign } else { b'_' };
     let shape: Vec<u8> = ordered(&binding.key).iter().map(wildcard).collect();
-    let [stars, hashes] = [b'*', b'#'].map(|wanted| shape.iter().filter(|sign| **sign == wanted).count());
+    let [stars, hashes] = (*b"*#").map(|wanted| shape.iter().filter(|sign| **sign == wanted).count());
     (stars + hashes >= 2).then(|| (binding.user.clone(), if hashes >= 3 { binding.key.to_vec() } else { shape }))
 }

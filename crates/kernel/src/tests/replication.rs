@@ -750,7 +750,7 @@ fn a_deleted_topic_is_set_aside_and_its_successor_takes_the_name() {
     let (mut primary, mut mirror) = linked([topic("t", 2), topic("u", 1)]);
     let Command::DeclareTopic(mut again) = topic("t", 3) else { unreachable!() };
     again.topic = TopicId([1; 16]);
-    let deletions = [b't', b'u'].map(|letter| Command::DeleteTopic { topic: TopicId([letter; 16]) });
+    let deletions = (*b"tu").map(|letter| Command::DeleteTopic { topic: TopicId([letter; 16]) });
     primary.succeed(deletions.into_iter().chain([Command::DeclareTopic(again)]));
     round(&mut primary, &mut mirror);
     let ctx = mirror.ctx(1);

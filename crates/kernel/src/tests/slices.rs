@@ -226,7 +226,7 @@ fn check_run(steps: &[(u8, usize)]) {
     let mut sent = Vec::new();
     for (number, (what, choice)) in (1_000u64..).zip(steps.iter().copied()) {
         let text = number.to_string();
-        let queue = Some(QUEUES[choice % 5]).filter(|_| choice >= 5 && what < 3);
+        let queue = (choice >= 5 && what < 3).then_some(QUEUES[choice % 5]);
         let is_wide_publish = what == 0 && choice < 3;
         let route =
             queue.map_or_else(|| route(if is_wide_publish { "r" } else { "t" }, &text), |queue| to(queue, &text));

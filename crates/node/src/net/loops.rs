@@ -292,7 +292,7 @@ impl Loops {
         let Some(own) = self.all.get(LoopId::here().0) else { return false };
         own.active_count.fetch_add(1, Ordering::Relaxed);
         let less = |count: usize| count.checked_sub(1);
-        own.leaving_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
+        own.leaving_count.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
     /// The mean time that a loop has worked since the start.

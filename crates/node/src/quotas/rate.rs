@@ -23,7 +23,7 @@ impl Rate {
     pub fn charge(&self, now_us: u64, seconds: f64, burst_us: u64) -> u64 {
         let earliest_ns = (now_us as i64 - burst_us as i64) * 1000;
         let add = |paid_at_ns: i64| paid_at_ns.max(earliest_ns).saturating_add((seconds * 1e9) as i64);
-        let (Ok(before_ns) | Err(before_ns)) = self.paid_at_ns.fetch_update(Relaxed, Relaxed, |at| Some(add(at)));
+        let (Ok(before_ns) | Err(before_ns)) = self.paid_at_ns.try_update(Relaxed, Relaxed, |at| Some(add(at)));
         microseconds(add(before_ns))
     }
 

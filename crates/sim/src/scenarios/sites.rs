@@ -89,7 +89,7 @@ impl Options {
         // A run waits for many seconds, and frequent checks would use most of its processor time.
         around.settings.retention_check_ms = 1_000;
         let shard_counts = (0..site_count).map(|_| setup.shard_count + rng.pick(&[0, 0, 1, 2])).collect();
-        let cluster = Some(rng.below(site_count as u64) as usize).filter(|_| setup.seed.is_multiple_of(16));
+        let cluster = setup.seed.is_multiple_of(16).then_some(rng.below(site_count as u64) as usize);
         Options { around, shard_counts, cluster, has_namespaces: rng.percent(50) }
     }
 

@@ -151,7 +151,7 @@ fn a_frame_opens_only_at_its_own_place_and_no_nonce_repeats() {
         assert!(damage(cipher.open_frame(ShardId(shard), Lsn(lsn), sealed.slice(..bytes))).contains("encrypted frame"));
     }
     let row = stored(&cipher, segment(1), &text(4 * 4096));
-    assert_eq!(row.chunks_exact(STRIDE).map(|chunk| &chunk[6..18]).collect::<BTreeSet<_>>().len(), 4);
+    assert_eq!(row.as_chunks::<STRIDE>().0.iter().map(|chunk| &chunk[6..18]).collect::<BTreeSet<_>>().len(), 4);
 }
 
 #[test]

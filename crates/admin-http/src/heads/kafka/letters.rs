@@ -102,7 +102,7 @@ impl LetterDialect for KafkaLetters {
                 _ => Err(AdminError::wrong_reply()),
             };
             let offsets = scope.ask_shards(commands).await?.into_iter().map(offset).collect::<Result<Vec<u64>>>()?;
-            Ok(offsets.chunks_exact(2).map(|pair| pair[0]..pair[1]).collect())
+            Ok(offsets.as_chunks().0.iter().map(|&[start, end]| start..end).collect())
         })
     }
 

@@ -78,7 +78,7 @@ impl Measurements {
                             && (other.plan > plan || other.ended_ms.is_none_or(|ended_ms| ended_ms > time.start))
                     };
                     let loads = ShardLoads { from: *totals.get(from as usize)?, to: *totals.get(to as usize)? };
-                    Some(loads).filter(|_| !begun.iter().any(interferes))
+                    (!begun.iter().any(interferes)).then_some(loads)
                 };
                 recorded.before = recorded.before.or_else(|| loads(before.as_ref()?));
                 if recorded.state == StepState::Done {

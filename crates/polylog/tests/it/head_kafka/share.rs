@@ -93,7 +93,8 @@ fn a_member_of_one_node_shares_the_partitions_of_another_and_its_disconnect_free
     producer.produce("t", &[b"0", b"1"]);
     let mut remote = join(&nodes[1], "t");
     assert_eq!(take(&mut remote).count(), 2);
-    remote.0.share_accept(&mut remote.1, &Ranges::from([(0, vec![0..=0])])).unwrap();
+    let first_record = 0..=0;
+    remote.0.share_accept(&mut remote.1, &Ranges::from([(0, vec![first_record])])).unwrap();
     drop(remote);
     until(|| nodes[0].get("/v1/groups/g").1.contains("\"leased\":0"));
     assert_eq!(take(&mut join(&nodes[0], "t")).offsets().collect::<Vec<_>>(), [1]);

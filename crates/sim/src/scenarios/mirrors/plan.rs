@@ -171,7 +171,8 @@ fn work(rng: &mut Rng, options: &Options) -> Work {
             Work::Transact { count, pause_ms: rng.magnitude(10), marker }
         }
         43..63 => {
-            let delay_ms = Some(1 + rng.magnitude(DELAY_MS_BITS)).filter(|_| rng.percent(40));
+            let delay_ms = 1 + rng.magnitude(DELAY_MS_BITS);
+            let delay_ms = rng.percent(40).then_some(delay_ms);
             Work::Route { is_for_queue: rng.percent(70), priority: rng.below(3) as u8, delay_ms }
         }
         63..73 => {

@@ -908,7 +908,7 @@ pub fn decode_sections<'a>(trailer: &Trailer, footer: &'a [u8]) -> Result<Vec<(S
     }
     let mut sections = Vec::new();
     let mut section_at = trailer.sections_at;
-    for (row, entry) in table.chunks_exact(TABLE_ENTRY_BYTES).enumerate() {
+    for (row, entry) in table.as_chunks::<TABLE_ENTRY_BYTES>().0.iter().enumerate() {
         let row_at = at + (row * TABLE_ENTRY_BYTES) as u64;
         let field = |from: usize| {
             entry

@@ -45,7 +45,7 @@ pub fn salvage_index(
     mend(table, trailer.table_crc);
     // Repair each section in the table separately.
     let mut rows = Vec::new();
-    for row in footer[table_from..].chunks_exact(TABLE_ENTRY_BYTES) {
+    for row in footer[table_from..].as_chunks::<TABLE_ENTRY_BYTES>().0 {
         let word = |from: usize| u32::from_le_bytes([row[from], row[from + 1], row[from + 2], row[from + 3]]);
         let wide = |from: usize| u64::from(word(from)) | u64::from(word(from + 4)) << 32;
         rows.push((wide(8), wide(16), word(24)));
@@ -75,8 +75,8 @@ pub fn salvage_index(
 
 /// Returns a section if its own checksum matches.
 fn good_section<'a>(trailer: &Trailer, footer: &'a [u8], table_from: usize, tag: u32) -> Option<&'a [u8]> {
-    let row =
-        footer.get(table_from..)?.chunks_exact(TABLE_ENTRY_BYTES).find(|row| row.starts_with(&tag.to_le_bytes()))?;
+    let (rows, _) = footer.get(table_from..)?.as_chunks::<TABLE_ENTRY_BYTES>();
+    let row = rows.iter().find(|row| row.starts_with(&tag.to_le_bytes()))?;
     let word = |from: usize| u32::from_le_bytes([row[from], row[from + 1], row[from + 2], row[from + 3]]);
     let wide = |from: usize| u64::from(word(from)) | u64::from(word(from + 4)) << 32;
     let from = usize::try_from(wide(8).checked_sub(trailer.sections_at)?).ok()?;
