@@ -119,7 +119,7 @@ impl SpillMap {
             if !is_wanted(key) {
                 return false;
             }
-            page.push((Key::from_slice(key), Value::from(value)));
+            page.push((Key::from(key), Value::from(value)));
             bytes += key.len() + value.len();
             page.len() < PAGE_ENTRIES_MAX && bytes < PAGE_BYTES
         })?;
@@ -144,10 +144,10 @@ impl SpillMap {
             self.memory.remove(key)
         } else {
             if value.is_none() {
-                self.removed.push(Key::from_slice(key));
+                self.removed.push(Key::from(key));
             }
             self.reservation.grow(memory_bytes(key, value.as_ref()));
-            self.memory.insert(Key::from_slice(key), value)
+            self.memory.insert(Key::from(key), value)
         };
         let previous = match in_memory {
             Some(previous) => {

@@ -188,7 +188,7 @@ impl RowSet {
     fn take(&mut self, file: u32) -> Result<Vec<i64>> {
         self.counts.remove(&file);
         let prefix = file.to_be_bytes();
-        let mut cursor = Key::from_slice(&prefix);
+        let mut cursor = Key::from(&prefix[..]);
         let mut rows = Vec::new();
         loop {
             let page = self.bitmaps.page(&mut cursor, |key| key.starts_with(&prefix))?;

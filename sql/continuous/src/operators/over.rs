@@ -200,7 +200,7 @@ impl Over {
         let mut stored = Vec::new();
         self.frames.scan(key, |entry, value| {
             counter = split_number(entry).1 + 1;
-            stored.push(Key::from_slice(value));
+            stored.push(Key::from(value));
             true
         })?;
         let mut rows: Vec<(&[u8], i64)> = stored.iter().map(|value| split_number(value)).collect();

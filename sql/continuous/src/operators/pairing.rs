@@ -127,7 +127,7 @@ impl RowIndex {
             if let Some(key) = keys.get(cursor.row) {
                 let from = cursor.entry.take();
                 self.entries.scan_from(key, from.as_deref().unwrap_or(key), |entry, value| {
-                    let entry = Key::from_slice(entry);
+                    let entry = Key::from(entry);
                     if found.len() >= PAGE_ENTRIES_MAX || bytes >= PAIRS_BYTES_MAX {
                         cursor.entry = Some(entry);
                         return false;

@@ -79,8 +79,8 @@ fn adds(plain: &Aggregate) -> bool {
 }
 
 fn prefix_of(key: &[u8], call: usize) -> Key {
-    let mut prefix = Key::from_slice(key);
-    prefix.extend_from_slice(&(call as u16).to_be_bytes());
+    let mut prefix = Key::from(key);
+    prefix.extend(&(call as u16).to_be_bytes());
     prefix
 }
 
@@ -139,8 +139,8 @@ impl RetractingGroups {
         }
         let stored = self.groups.get(key)?;
         self.changed_bytes += GROUP_BYTES + 2 * (key.len() + stored.as_ref().map_or(0, |value| value.len()));
-        self.changed.push(self.read(Key::from_slice(key), stored)?);
-        self.positions.insert(Key::from_slice(key), self.changed.len() - 1);
+        self.changed.push(self.read(Key::from(key), stored)?);
+        self.positions.insert(Key::from(key), self.changed.len() - 1);
         Ok(self.changed.len() - 1)
     }
 
@@ -154,11 +154,11 @@ impl RetractingGroups {
             }
             Method::First => {
                 let null = values.encode(&[new_null_array(values.schema.field(0).data_type(), 1)], 1)?;
-                let mut firsts = vec![Key::from_slice(null.get(0)); groups.len()];
+                let mut firsts = vec![Key::from(null.get(0)); groups.len()];
                 for (group, first) in groups.iter().zip(&mut firsts) {
                     let prefix = prefix_of(&group.key, number);
                     self.values.scan(&prefix, |key, _| {
-                        *first = Key::from_slice(&key[prefix.len()..]);
+                        *first = Key::from(&key[prefix.len()..]);
                         false
                     })?;
                 }
@@ -238,7 +238,7 @@ impl Operator for RetractingGroups {
                 }
                 if let Some(encoded) = &encoded {
                     let mut key = prefix_of(keys.get(row), number);
-                    key.extend_from_slice(encoded.get(row));
+                    key.extend(encoded.get(row));
                     let count = self.values.add(&key, change)?;
                     if count > 0 && count + change > 0 {
                         continue;
@@ -273,7 +273,7 @@ impl Operator for RetractingGroups {
             if group.sums.iter().any(|sum| sum.count < 0) {
                 return Err(unknown_row());
             }
-            let result = Some(result).filter(|_| group.sums[0].count > 0 || is_global);
+            let result = (group.sums[0].count > 0 || is_global).then_some(result);
             if let Some(result) = result {
                 value.clear();
                 group.sums.iter().for_each(|sum| sum.write(&mut value));

@@ -173,7 +173,7 @@ impl Top {
             let top: Vec<_> = read_top(value)?.into_iter().map(owned).collect();
             self.changed_bytes += key.len() + value.len() + (1 + top.len()) * OVERHEAD_BYTES;
             self.earliest_due = self.earliest_due.min(due);
-            self.changed.insert(Key::from_slice(key), Partition { stored, top, due });
+            self.changed.insert(Key::from(key), Partition { stored, top, due });
         }
         Ok(self.changed.get_mut(key).expect("the partition is loaded"))
     }

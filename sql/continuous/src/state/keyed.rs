@@ -168,7 +168,7 @@ impl Keyed {
             let key = &due_key[bound.len()..];
             let value = self.remove(key)?.expect("every due time belongs to an entry");
             bytes += value.len();
-            entries.push((Key::from_slice(key), value));
+            entries.push((Key::from(key), value));
             if bytes > CHANGED_BYTES_MAX {
                 break;
             }
@@ -208,7 +208,7 @@ impl Keyed {
             let mut next_key = None;
             self.entries.scan(&cursor, |key, value| {
                 if chunk.bytes >= bytes_left.min(CHUNK_BYTES) {
-                    next_key = Some(Key::from_slice(key));
+                    next_key = Some(Key::from(key));
                 } else {
                     chunk.push(key, Some(value));
                 }
@@ -268,7 +268,7 @@ impl Keyed {
         }
         if let Some(changed) = &mut self.changed {
             let bytes_of = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.len());
-            let change = changed.entry(Key::from_slice(key)).or_insert_with(|| {
+            let change = changed.entry(Key::from(key)).or_insert_with(|| {
                 self.changed_bytes += size_of::<(Key, Changed)>() + key.len();
                 Changed { value: None, is_stored: previous.is_some() }
             });
@@ -362,8 +362,8 @@ fn sortable(number: i64) -> [u8; 8] {
 /// Appends a time or a count, so that the results for equal `bytes` sort by that number.
 pub(crate) fn with_number(bytes: &[u8], number: i64) -> Key {
     let mut joined = Key::with_capacity(bytes.len() + size_of::<i64>());
-    joined.extend_from_slice(bytes);
-    joined.extend_from_slice(&sortable(number));
+    joined.extend(bytes);
+    joined.extend(&sortable(number));
     joined
 }
 

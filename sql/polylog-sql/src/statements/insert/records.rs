@@ -144,7 +144,7 @@ impl<'a> Records<'a> {
             let Field { name, kind, .. } = &self.targets[*at];
             if !self.columns.is_scalar {
                 out.push(if out.is_empty() { b'{' } else { b',' });
-                out.extend(label.bytes().chain([b':']));
+                out.extend(label.bytes().chain(*b":"));
             }
             match arrays[*at].as_string_opt::<i32>().filter(|texts| takes_json(kind) && texts.is_valid(row)) {
                 Some(texts) => {
