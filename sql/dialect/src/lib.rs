@@ -13,6 +13,7 @@ mod analyzer;
 mod arrays;
 mod casts;
 mod functions;
+mod infix;
 mod intervals;
 mod json;
 mod kernel;
@@ -27,10 +28,11 @@ mod templates;
 mod texts;
 mod times;
 
+pub use infix::{next_precedence, parse_infix};
 pub use intervals::to_intervals;
 pub use kernel::changed_function;
 pub use output::{date_text, time_text, to_texts};
-pub use syntax::{parse_infix, rewrite};
+pub use syntax::rewrite;
 pub use texts::quote_ident;
 
 use datafusion::arrow::datatypes::SchemaRef;

@@ -8,9 +8,6 @@ use datafusion::sql::sqlparser::ast::{
     JoinConstraint, JoinOperator, LimitClause, Query, Select, SelectItem, Statement, TableFactor, UnaryOperator, Value,
     VisitMut, VisitorMut, visit_expressions,
 };
-use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
-use datafusion::sql::sqlparser::keywords::Keyword::{DISTINCT, FROM, IS, NOT};
-use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use std::ops::ControlFlow::{self, Break, Continue};
 
 /// A longer list of rows after `IN` stays with DataFusion, because each row makes the condition one level deeper.
@@ -21,19 +18,6 @@ type Refusal = (&'static str, &'static str);
 
 pub fn rewrite(statements: &mut Vec<Statement>) -> Result<(), Refusal> {
     statements.visit(&mut Rewrite).break_value().map_or(Ok(()), Err)
-}
-
-/// For a parser's dialect. The parser itself reads `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`.
-pub fn parse_infix(parser: &mut Parser, left: &Expr) -> Option<Result<Expr, ParserError>> {
-    let test = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
-        Expr::IsDistinctFrom
-    } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
-        Expr::IsNotDistinctFrom
-    } else {
-        return None;
-    };
-    let right = parser.parse_subexpr(PostgreSqlDialect {}.prec_value(Precedence::Is));
-    Some(right.map(|right| test(Box::new(left.clone()), Box::new(right))))
 }
 
 struct Rewrite;

@@ -57,11 +57,11 @@ impl dialect::Dialect for Dialect {
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
-        POSTGRES.get_next_precedence(parser)
+        ::dialect::next_precedence(parser).map(Ok).or_else(|| POSTGRES.get_next_precedence(parser))
     }
 
-    fn parse_infix(&self, parser: &mut Parser, left: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
-        ::dialect::parse_infix(parser, left)
+    fn parse_infix(&self, parser: &mut Parser, left: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+        ::dialect::parse_infix(parser, left, precedence)
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {

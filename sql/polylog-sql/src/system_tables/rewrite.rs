@@ -17,7 +17,7 @@ use datafusion::sql::sqlparser::ast::{
     Query, Select, SelectItem, SetExpr, Statement, Subscript, TableAlias, TableAliasColumnDef, TableFactor,
     TableWithJoins, VisitMut, VisitorMut,
 };
-use datafusion_pg_catalog::sql::rules::{RewritePgCatalogOperator, SqlStatementRewriteRule, StripCollate};
+use datafusion_pg_catalog::sql::rules::{SqlStatementRewriteRule, StripCollate};
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow::Continue;
@@ -35,7 +35,7 @@ pub fn rewrite(statement: &mut Statement, state: &SessionState) -> bool {
     if !names.uses_catalog {
         return false;
     }
-    *statement = RewritePgCatalogOperator.rewrite(StripCollate.rewrite(statement.clone()));
+    *statement = StripCollate.rewrite(statement.clone());
     if let Statement::Query(query) = statement {
         show_oids_as_names(query);
     }
