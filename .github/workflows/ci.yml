@@ -23,11 +23,15 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2
-      # Debian's Go and Node are too old for the clients.
+      # Debian's Go, Node, Java and Python are too old for the clients.
       - uses: actions/setup-go@v6
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - uses: actions/setup-node@v5
-        with: { node-version: 20 }
+        with: { node-version: 26 }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
       - run: cargo xtask test --full
       - uses: actions/upload-artifact@v5
         if: failure()

@@ -8,8 +8,7 @@ permissions:
 concurrency: nightly
 jobs:
   nightly:
-    # A hosted runner ends a job after six hours. This runner is a disposable Debian machine, run as root.
-    # It has rustup, and the nightly toolchain for the fuzzer.
+    # A hosted runner ends a job after six hours. This runner is a disposable Debian machine with rustup, run as root.
     runs-on: [self-hosted, linux, x64]
     # The limits of the steps of `cargo xtask nightly` add up to less, and each step records its own result.
     timeout-minutes: 1800
@@ -17,9 +16,13 @@ jobs:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/setup-go@v6
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - uses: actions/setup-node@v5
-        with: { node-version: 20 }
+        with: { node-version: 26 }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
       - run: cargo xtask nightly
       - uses: actions/upload-artifact@v5
         if: always()

@@ -15,6 +15,7 @@ HEAD = """\
 broker, with default storage and durability. `yes` means passed, `no` failed, and `–` that the client lacks the feature.
 
 The value after the slash is the result against RabbitMQ 4.0.5, or `?` if the case did not run there.
+Some of those results come from an earlier release of the client.
 `cargo xtask conformance amqp --peer` records those results in `rabbitmq.jsonl`.
 
 `conformance/amqp/features/` defines each row.

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Builds Dapr's sidecar into $GOBIN. One file registers each component, so the build runs in a copy without most files.
 set -eu
-module=github.com/dapr/dapr@v1.18.0
+module=github.com/dapr/dapr@v1.19.3
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT
 go mod download $module

@@ -223,11 +223,11 @@ def java(path):
 
 # Each row has a name, a version, a client of suite.json, and the command for that client's path.
 SDKS = [
-    ("boto3", "1.45.8", None, lambda _: [sys.executable, DRIVER]),
+    ("boto3", "1.45.15", None, lambda _: [sys.executable, DRIVER]),
     ("AWS CLI", "1.46.3", "applications", lambda python: [python, DRIVER, "cli"]),
-    ("Java", "2.59.7", "java", java),
+    ("Java", "2.61.10", "java", java),
     ("Java v1", "1.12.797", "java-v1", java),
-    ("JavaScript", "3.1193.0", "javascript", lambda path: ["node", path]),
+    ("JavaScript", "3.1197.0", "javascript", lambda path: ["node", path]),
     ("boto3 with Query", "1.28.80", "query-protocol", lambda python: [python, DRIVER]),
     ("Java v1 with Query", "1.12.500", "java-query", java),
 ]

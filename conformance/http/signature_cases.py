@@ -89,6 +89,6 @@ def required_login(fixture):
 
 
 def cases(shared):
-    signer = "botocore's signer", "1.45.8"
+    signer = "botocore's signer", "1.45.15"
     yield from shared.cases(*signer, [altered, replayed, plain_api, strangers])
     yield from shared.cases(*signer, [required_login], settings={"auth.require_login": "true"}, is_long=True)

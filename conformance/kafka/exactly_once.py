@@ -240,6 +240,6 @@ def cases(shared):
             with Stage(shared, name.replace(" ", "-")) as stage:
                 work(stage)
 
-        versions = "Streams 4.4.0, Connect 4.3.1, Flink 2.2.1, Spark 4.3.0"
+        versions = "Streams 4.4.0, Connect 4.4.0, Flink 2.2.1, Spark 4.3.0"
         # A second try could hide a lost or repeated record.
         yield Case(f"kafka/{NAME}/{name}", NAME, versions, title, run, ALONE, retries=False)

@@ -17,6 +17,7 @@ broker, with default storage and durability. `yes` means passed, `no` failed, an
 The login cases run with five of the clients.
 
 The value after the slash is the result against Apache Kafka 4.4.0, or `?` if the case did not run there.
+Some of those results come from an earlier release of the client.
 `cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
 
 `conformance/kafka/features/` defines each row. Most raw-wire cases of transactions run on one shard and on four.

@@ -28,8 +28,11 @@ async def main(mqtt_port, http_port, folder):
     hass.bus.async_listen("state_changed", turn_off)
     await hass.async_start()
     # The dialog that a user fills in, which also tests the connection.
-    form = await hass.config_entries.flow.async_init("mqtt", context={"source": "user"})
-    await hass.config_entries.flow.async_configure(form["flow_id"], {"broker": "127.0.0.1", "port": int(mqtt_port)})
+    flow = hass.config_entries.flow
+    flow_id = (await flow.async_init("mqtt", context={"source": "user"}))["flow_id"]
+    await flow.async_configure(flow_id, {"next_step_id": "broker"})
+    no_tls = {"set_client_cert": False, "set_ca_cert": "off"}
+    await flow.async_configure(flow_id, {"broker": "127.0.0.1", "port": int(mqtt_port), "other_settings": no_tls})
     await asyncio.Event().wait()
 
 

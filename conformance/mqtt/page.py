@@ -14,14 +14,14 @@ broker, with default storage and durability. `conformance/mqtt/features.py` defi
 feature. Each column names its protocol version in parentheses.
 
 The value after the slash is the result against Mosquitto 2.0.11 with `persistence true`, or `?` without such a result.
+Some of those results come from an earlier release of the client.
 Mosquitto saves its state every 30 minutes by default, so a kill loses the recent state. `--peer --write-page` records
 those results in `mosquitto.jsonl`.
 """
 PROGRAMS = """
 ## Tools and applications
 
-Mosquitto's tools and Paho C come from the system's packages. Home Assistant 2024.3.3 is the last release for Python
-3.11, and Node-RED 4 is the last series for Node 20.
+Mosquitto's tools and Paho C come from the system's packages.
 
 | | | Polylog / Mosquitto |
 |---|---|---|"""

@@ -186,6 +186,6 @@ ALL = [
     ("mosquitto_pub", "Mosquitto's tools", [versions, absent, killed, round_trip]),
     ("mosquitto_passwd", "Mosquitto", [bridge, system_tree]),
     ("paho_c_pub", "Paho C", [paho_c]),
-    ("node-red", "Node-RED 4.1.0", [node_red]),
-    ("home-assistant", "Home Assistant 2024.3.3", [home_assistant]),
+    ("node-red", "Node-RED 5.0.12", [node_red]),
+    ("home-assistant", "Home Assistant 2027.1.0", [home_assistant]),
 ]

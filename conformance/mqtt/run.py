@@ -43,9 +43,9 @@ def java(library):
 
 LIBRARIES = [
     Library("Paho Python", "2.2.0", (4, 5), lacks=(features.addresses,)),
-    Library("MQTT.js", "5.17.0", (4, 5), "mqtt.js", lambda path: ["node", path]),
+    Library("MQTT.js", "5.18.1", (4, 5), "mqtt.js", lambda path: ["node", path]),
     Library("Paho Java", "1.2.5", (4,), "java", java("paho")),
-    Library("HiveMQ", "1.3.7", (5,), "java", java("hivemq"), (features.addresses,)),
+    Library("HiveMQ", "1.4.2", (5,), "java", java("hivemq"), (features.addresses,)),
     Library("Paho Go", "1.5.2", (4,), "paho-go", lambda path: [path]),
     Library(
         "rumqttc", "0.25.1", (4,), "rumqttc", lambda path: [path], (features.tls, features.websocket, features.addresses)

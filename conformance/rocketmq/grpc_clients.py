@@ -52,7 +52,7 @@ def java(path):
 
 # Name in suite.json, name on the page, version, optional parts of the client's API, command.
 CLIENTS = [
-    ("grpc-java", "rocketmq-client-java", "5.2.0", EVERYTHING | {"start"}, java),
+    ("grpc-java", "rocketmq-client-java", "5.2.2", EVERYTHING | {"start"}, java),
     ("grpc-go", "Go", "5.1.3", {"change", "push"}, lambda path: [path]),
     ("grpc-python", "Python", "5.1.2", EVERYTHING, lambda path: [path, PYTHON_DRIVER]),
     ("grpc-node", "Node", "1.0.8", EVERYTHING, lambda path: ["node", path]),

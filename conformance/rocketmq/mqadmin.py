@@ -305,4 +305,4 @@ def cases(shared):
 
     new = (USUAL if shared.quick else USUAL + LONG) if shared.includes("java-5") else []
     old = [scripts, acl_1, listed] if shared.includes("java-4") else []
-    return [case("java-5", "", "5.5.0", one) for one in new] + [case("java-4", "4-", "4.9.8", one) for one in old]
+    return [case("java-5", "", "5.5.1", one) for one in new] + [case("java-4", "4-", "4.9.8", one) for one in old]

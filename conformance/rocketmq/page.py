@@ -11,6 +11,7 @@ HEAD = """\
 with default storage and durability. `yes` means passed, `no` failed, and `–` that the client has no such case.
 
 The value after the slash is the result against Apache RocketMQ 5.5.0, or `?` if the case did not run there.
+Some of those results come from an earlier release of the client.
 `cargo xtask conformance rocketmq --peer --write-page` records those results in `apache-rocketmq.jsonl`.
 [The head's page](../internals/rocketmq-head.md#differences-from-apache-rocketmq) lists the known differences.
 

@@ -126,7 +126,7 @@ signatures unknown"""
 UNSIGNED = ["java-4.2", "java-3.6", "java-3.2"]
 # Name, version, command and features.
 CLIENTS = [
-    ("java-5", "5.5.0", java_cases("Cases5"), list(TITLES)),
+    ("java-5", "5.5.1", java_cases("Cases5"), list(TITLES)),
     ("java-4", "4.9.8", java_cases("Cases49"), features_of(4.9)),
     ("java-4.5", "4.5.2", java_cases("Cases45"), features_of(4.5)),
     ("java-4.2", "4.2.0", java_cases("Cases42"), features_of(4.2)),
@@ -135,7 +135,7 @@ CLIENTS = [
     ("ons", "1.8.8.8", java_cases("OnsCases"), ONS.split()),
     ("go", "2.1.2", lambda program, _features: [program], GO.split()),
     ("python-cpp", "0.4.4", python_cases, CPP.split()),
-    ("spring", "2.3.4", java_cases("SpringCases"), ["tags", "orderly", "check", "timer"]),
+    ("spring", "2.3.6", java_cases("SpringCases"), ["tags", "orderly", "check", "timer"]),
 ]
 
 

@@ -234,6 +234,6 @@ def cases(programs, absent):
         yield case("catalog", "SQLAlchemy's inspector", sqlalchemy, "SQLAlchemy", "2.1.10")
         yield case("catalog", "every table and column", every_table)
         yield case("catalog", "psql's commands", lambda: with_program("psql", psql), "psql", "")
-        yield case("catalog", "JDBC's metadata", lambda: with_program("jdbc", jdbc), "JDBC", "42.7.8")
+        yield case("catalog", "JDBC's metadata", lambda: with_program("jdbc", jdbc), "JDBC", "42.7.15")
         yield case("catalog", "Superset", lambda: with_program("superset", superset), "Superset", "6.1.0")
         yield case("catalog", "10,000 topics", many_topics)

@@ -208,4 +208,4 @@ def cases(programs, absent):
         ("times and decimals equal PostgreSQL's in every mode", types),
         ("a view of a join equals PostgreSQL's query after kills", view_through_kills),
     ]:
-        yield case("cdc", name, lambda check=check: run(check), client="debezium", version="3.7.1")
+        yield case("cdc", name, lambda check=check: run(check), client="debezium", version="3.8.0")

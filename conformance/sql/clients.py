@@ -166,4 +166,4 @@ def cases(programs, absent):
     yield case("clients", "psycopg settings and errors", settings_and_errors)
     yield case("clients", "Grafana's statements", grafana)
     yield case("clients", "SQLAlchemy's statements", sqlalchemy)
-    yield case("clients", "JDBC", lambda: with_program("jdbc", jdbc), "JDBC", "42.7.8")
+    yield case("clients", "JDBC", lambda: with_program("jdbc", jdbc), "JDBC", "42.7.15")

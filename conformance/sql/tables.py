@@ -226,7 +226,7 @@ def cases(programs, absent):
             raise Skip(absent.get(name, Skip.BY_DESIGN))
         work(programs[name])
 
-    readers = "DuckDB 1.5.5, PyIceberg 0.12.0"
+    readers = "DuckDB 2.0.0, PyIceberg 0.12.0"
     for name, version, title, run in [
         ("folder", readers, "MQTT and Avro records, from a folder and through the catalog", in_folder),
         ("bucket", readers, "MQTT records, from a bucket and through the catalog", lambda: with_program("minio", in_bucket)),

@@ -1,5 +1,5 @@
 module polylog/conformance/amqp
 
-go 1.26.0
+go 1.27.0
 
 require github.com/rabbitmq/amqp091-go v1.17.0

@@ -18,7 +18,7 @@
     <dependency>
       <groupId>org.keycloak</groupId>
       <artifactId>keycloak-quarkus-dist</artifactId>
-      <version>26.0.7</version>
+      <version>26.7.3</version>
       <type>tar.gz</type>
       <exclusions>
         <exclusion>

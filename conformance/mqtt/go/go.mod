@@ -1,6 +1,6 @@
 module polylog/conformance/mqtt
 
-go 1.26.0
+go 1.27.0
 
 require github.com/eclipse/paho.mqtt.golang v1.5.2
 

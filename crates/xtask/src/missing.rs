@@ -126,9 +126,9 @@ pub struct SystemProgram<'a> {
 }
 
 pub const GO: SystemProgram = SystemProgram::new("go", "golang-go");
-/// The drivers need Java 17.
+/// The drivers need Java 25.
 pub const JAVAC: SystemProgram =
-    SystemProgram::new("javac", "default-jdk-headless maven").probed_with(&["--release", "17", "-version"]);
+    SystemProgram::new("javac", "openjdk-25-jdk-headless maven").probed_with(&["--release", "25", "-version"]);
 pub const MAVEN: SystemProgram = SystemProgram::new("mvn", "maven");
 pub const NODE: SystemProgram = SystemProgram::new("node", "nodejs npm");
 pub const NPM: SystemProgram = SystemProgram::new("npm", "npm");

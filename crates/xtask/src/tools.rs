@@ -28,6 +28,8 @@ pub const DAPRD: Tool = Tool::new("daprd", Source::GoScript("conformance/dapr/in
 pub const GARAGE: Tool = Tool::new("garage", Source::Conda("garage=2.2.0"));
 /// The peer of `docs/benchmarks/nats.md`, which names this version. conda-forge has no build.
 pub const NATS_SERVER: Tool = Tool::new("nats-server", Source::Go("github.com/nats-io/nats-server/v2@v2.15.3"));
+/// Superset 6.1 needs NumPy 1, which has no build for a later Python.
+pub const PYTHON_3_12: Tool = Tool::new("python3", Source::Conda("python=3.12.15"));
 pub const ACTIONLINT: Tool = Tool::new("actionlint", Source::Conda("actionlint=1.7.12"));
 pub const CARGO_DENY: Tool = Tool::new("cargo-deny", Source::Conda("cargo-deny=0.19.0"));
 pub const HELM: Tool = Tool::new("helm", Source::Conda("kubernetes-helm=4.2.0"));

@@ -77,7 +77,7 @@ fn flag(asked: &Value, name: &str) -> bool {
 impl Program {
     async fn answer(&mut self, asked: &Value) -> lapin::Result<Value> {
         match asked["do"].as_str().unwrap_or_default() {
-            "version" => return Ok(json!({"version": "4.13.0"})),
+            "version" => return Ok(json!({"version": "4.13.1"})),
             "connect" => {
                 let escaped = text(asked, "vhost").replace('/', "%2f");
                 let uri = format!(

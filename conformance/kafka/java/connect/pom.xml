@@ -11,7 +11,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <conformance.build>target</conformance.build>
     <!-- The connectors of 4.3 do not load on the jars of 4.4, so all of these change their version together. -->
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
   <build>
     <directory>${conformance.build}</directory>

@@ -8,7 +8,7 @@ use super::suite::Client;
 use crate::missing::{self, GO, JAVAC, MAVEN, Missing, NODE, NPM, PYTHON_VENV, SystemProgram};
 use crate::process;
 use crate::site;
-use crate::tools::{MDBOOK, MINIO};
+use crate::tools::{MDBOOK, MINIO, PYTHON_3_12};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -32,6 +32,7 @@ pub fn client(place: &SuiteDirs, client: &Client) -> InstallResult {
         ["node", folder] => node(place, folder),
         ["rust", program] => rust(place, program),
         ["python", pins] => python(place, pins),
+        ["python-3.12", pins] => environment(place, pins, PYTHON_3_12.program(place.workspace)?),
         ["python-source", pins, package, folder] => source_distribution(place, pins, package, folder),
         _ => Err(Missing::broken(format!("unknown installer {:?}", client.install))),
     })
@@ -84,13 +85,16 @@ fn pinned(pins: &Path, folder: &Path, install: impl FnOnce() -> Result<(), Missi
 
 /// Creates a virtual environment with pinned packages, and returns its interpreter.
 pub fn python(place: &SuiteDirs, name: &str) -> InstallResult {
-    let system = PYTHON_VENV.find(place.workspace)?;
+    environment(place, name, PYTHON_VENV.find(place.workspace)?)
+}
+
+fn environment(place: &SuiteDirs, name: &str, interpreter: PathBuf) -> InstallResult {
     let pins = place.source.join(format!("{name}.txt"));
     let folder = place.built.join(name);
     let inside = folder.join("bin").join("python");
     missing::once(&format!("python {} {name}", place.name), || {
         pinned(&pins, &folder, || {
-            download(place, name, Command::new(system).args(["-m", "venv"]).arg(&folder))?;
+            download(place, name, Command::new(interpreter).args(["-m", "venv"]).arg(&folder))?;
             let pip = ["-m", "pip", "install", "--disable-pip-version-check", "--no-compile", "--requirement"];
             download(place, name, Command::new(&inside).args(pip).arg(&pins))
         })?;
