@@ -110,7 +110,8 @@ impl SchemaBudget {
 
     /// Checks a parsed or decoded file before the linker sees the file.
     pub(super) fn check_file(&mut self, file: &FileDescriptorProto) -> Result<(), ParseError> {
-        if !matches!(file.syntax(), "" | "proto2" | "proto3") {
+        // The linker accepts an absent syntax, but panics on an empty one.
+        if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")) {
             return malformed(format!("the syntax {} is not supported: use proto2 or proto3", Short(file.syntax())));
         }
         let mut scope = String::new();

@@ -204,6 +204,15 @@ fn a_descriptor_with_a_bad_escape_is_refused_before_the_linker_panics() {
 }
 
 #[test]
+fn a_descriptor_with_an_unknown_syntax_is_refused_before_the_linker_panics() {
+    for syntax in ["", "editions"] {
+        let file = BASE64_STANDARD.encode(delimited(12, syntax));
+        let error = Schema::parse(Format::Protobuf, &file, &[]).unwrap_err().to_string();
+        assert!(error.ends_with("is not supported: use proto2 or proto3"), "{error}");
+    }
+}
+
+#[test]
 fn fields_merge_and_absent_scalars_give_their_defaults() {
     let schema = parse(Format::Protobuf, ORDER);
     let line = |article: &str| json!({"article": article, "weight": 0.0});
