@@ -12,6 +12,10 @@ use node::net::grpc::WithGrpc;
 use sql_api::worker::Addresses;
 use std::net::SocketAddr;
 
+// Only a build with assertions has this head. Cargo would otherwise warn of an unused dependency in a user's build.
+#[cfg(not(debug_assertions))]
+use head_line as _;
+
 #[rustfmt::skip]
 pub const TABLE: &[Row] = &[
     row::<head_kafka::Kafka>(kafka::PLUG),
