@@ -55,7 +55,9 @@ impl Url {
 
     /// Builds the `POST`. The URL's user and password become the header `authorization`, unless the caller set it.
     pub fn request(&self, method: &Method, wanted: &HttpRequest) -> Result<Request<Full<Bytes>>, EgressError> {
-        let value = |text: &str| HeaderValue::from_str(text).map_err(|_| EgressError::BadHeader);
+        // A publisher or an operator may put any UTF-8 text into a header, and HTTP carries such bytes (RFC 9110,
+        // section 5.5). `HeaderValue::from_str` takes only ASCII, so every attempt of such a request would fail.
+        let value = |text: &str| HeaderValue::from_bytes(text.as_bytes()).map_err(|_| EgressError::BadHeader);
         let mut request = Request::new(Full::new(wanted.body.clone()));
         *request.method_mut() = method.clone();
         let target =

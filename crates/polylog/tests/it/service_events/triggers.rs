@@ -6,7 +6,7 @@ use crate::node::rights::{administer, http};
 use crate::support::amqp_client::AmqpClient;
 use crate::support::kafka_client::Client;
 use crate::support::mqtt_client::MqttClient;
-use crate::support::process::{Node, TestDir, until};
+use crate::support::process::{LONG, Node, TestDir, until};
 use crate::support::rocketmq_client::RocketMqClient;
 use crate::support::s3::Bucket;
 use crate::support::s3::wire::{self, Message};
@@ -236,6 +236,28 @@ fn encoding_and_trace_reach_receivers_and_endpoints_and_new_settings_survive_a_k
         assert!(["traceparent: 00-1-2-01", "tracestate: a=1,b=2", "tenant: x"].iter().all(|it| head.contains(it)));
         assert_eq!(head.contains("content-encoding: gzip"), is_whole, "{head}");
         assert_eq!(body, if is_whole { &gzip[..] } else { b"7" });
+    }
+}
+
+#[test]
+fn text_beyond_ascii_reaches_an_endpoint_in_configured_forwarded_and_trace_headers() {
+    let dir = TestDir::new();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_EGRESS_ALLOW", "127.0.0.1")]);
+    let (sender, requests) = std::sync::mpsc::channel();
+    let endpoint = wire::serve(move |request| sender.send(request).ok().map(|()| Message::response(200, "")));
+    add_bus(&node);
+    let url = format!("http://{endpoint}/");
+    let new = json!({ "url": url, "headers": { "team": "Zürich" }, "forwarded_headers": ["city"] });
+    administer(&node, &format!("PUT /v1/webhooks/hook {new}"));
+    administer(&node, r#"PUT /v1/triggers/t {"topic":"bus","targets":[{"webhook":"hook"}]}"#);
+
+    let head = "POST /topics/bus HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\
+                traceparent: 00-1-2-01\r\ntracestate: a=é\r\nPolylog-Header-City: 杭州\r\n\r\n";
+    let publish = Message { head: head.to_owned(), body: b"{}".into() };
+    assert_eq!(publish.send_to(web_client::address(&node)).unwrap().status(), 202);
+    let Message { head, .. } = requests.recv_timeout(LONG).expect("the endpoint gets a request");
+    for line in ["team: Zürich", "city: 杭州", "tracestate: a=é"] {
+        assert!(head.lines().any(|sent| sent == line), "{line} in {head}");
     }
 }
 
