@@ -150,8 +150,8 @@ pub fn reader<'a>(
     })
 }
 
-/// True if `bytes` hold an LZ4 frame up to its end mark. Our decoder forgives a missing mark, but clients do not.
-/// Source: "LZ4 Frame Format Description".
+/// True if `bytes` hold an LZ4 frame up to its end mark. Our decoder forgives a missing mark after an empty block and
+/// in a legacy frame, but clients do not. Source: "LZ4 Frame Format Description".
 pub(crate) fn is_whole_lz4_frame(bytes: &[u8]) -> bool {
     let flags = bytes.get(4).copied().unwrap_or_default();
     let if_flag = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
