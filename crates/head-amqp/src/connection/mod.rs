@@ -65,7 +65,7 @@ const RELEASE_TIMEOUT_MS: u64 = 5_000;
 
 /// The channel or connection that a client has asked to close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Closing {
+enum CloseTarget {
     Channel(ChannelKey),
     Connection,
 }
@@ -186,7 +186,7 @@ pub struct Connection {
     is_leaving: bool,
     /// When each waiting `close-ok` leaves even without the home shard's reply, earliest first. There is at most one
     /// for each channel, and one for the connection.
-    release_deadlines_us: VecDeque<(u64, Closing)>,
+    release_deadlines_us: VecDeque<(u64, CloseTarget)>,
     /// The `Settle` commands sent so far. They have no reply.
     settle_count: u64,
     /// Scratch buffer for the properties of deliveries.
@@ -327,7 +327,7 @@ impl Connection {
                 // The broker's own close does not wait, because a crossing close of the client would hide its error.
                 if (had_consumers || self.settle_count > 0) && self.session.owes_channel_close_ok(channel) {
                     let settle_count = Some(self.settle_count);
-                    self.set_release_deadline(now, Closing::Channel(channel));
+                    self.set_release_deadline(now, CloseTarget::Channel(channel));
                     self.await_release(PendingReply::ChannelReleased { channel, settle_count });
                 } else {
                     self.session.handle_channel_released(channel);
@@ -348,7 +348,7 @@ impl Connection {
             self.tell(Command::Gone);
             // The broker's own close does not wait, because its cause may be that the home shard does not answer.
             if self.session.owes_close_ok() {
-                self.set_release_deadline(now, Closing::Connection);
+                self.set_release_deadline(now, CloseTarget::Connection);
                 self.await_release(PendingReply::ConnectionReleased);
             } else {
                 self.session.handle_released(now);
@@ -356,17 +356,17 @@ impl Connection {
         }
     }
 
-    fn set_release_deadline(&mut self, now: Now, closing: Closing) {
-        self.release_deadlines_us.push_back((now.mono_us_after_ms(RELEASE_TIMEOUT_MS), closing));
+    fn set_release_deadline(&mut self, now: Now, target: CloseTarget) {
+        self.release_deadlines_us.push_back((now.mono_us_after_ms(RELEASE_TIMEOUT_MS), target));
     }
 
     /// Confirms the client's close. A reply that arrives after the timeout has confirmed it does nothing.
-    fn finish_release(&mut self, now: Now, closing: Closing) {
-        let Some(index) = self.release_deadlines_us.iter().position(|(_, waiting)| *waiting == closing) else { return };
+    fn finish_release(&mut self, now: Now, target: CloseTarget) {
+        let Some(index) = self.release_deadlines_us.iter().position(|(_, waiting)| *waiting == target) else { return };
         self.release_deadlines_us.remove(index);
-        match closing {
-            Closing::Channel(channel) => self.session.handle_channel_released(channel),
-            Closing::Connection => self.session.handle_released(now),
+        match target {
+            CloseTarget::Channel(channel) => self.session.handle_channel_released(channel),
+            CloseTarget::Connection => self.session.handle_released(now),
         }
     }
 
@@ -735,8 +735,8 @@ impl Connection {
             PendingReply::ChannelReleased { channel, settle_count: Some(count) } if count != self.settle_count => {
                 self.await_release(PendingReply::ChannelReleased { channel, settle_count: None });
             }
-            PendingReply::ChannelReleased { channel, .. } => self.finish_release(now, Closing::Channel(channel)),
-            PendingReply::ConnectionReleased => self.finish_release(now, Closing::Connection),
+            PendingReply::ChannelReleased { channel, .. } => self.finish_release(now, CloseTarget::Channel(channel)),
+            PendingReply::ConnectionReleased => self.finish_release(now, CloseTarget::Connection),
             PendingReply::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
             PendingReply::Read { consumer, at } => self.was_read(now, consumer, at, reply),
             PendingReply::Log(request_id, topic) => match reply {
