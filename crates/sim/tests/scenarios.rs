@@ -44,6 +44,11 @@ fn a_compaction_downloads_damaged_bytes_again() {
 }
 
 #[test]
+fn the_late_appends_of_a_connection_from_before_an_upgrade_copy_nothing_twice() {
+    clean("copies", 1_799_424_426_464..1_799_424_426_465, 1);
+}
+
+#[test]
 fn a_copy_goes_on_after_its_source_shard_has_moved_during_a_read() {
     clean("copies", 1_798_813_021_744..1_798_813_021_745, 1);
 }

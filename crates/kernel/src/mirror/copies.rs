@@ -75,6 +75,7 @@ pub struct Resume {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Resumed {
+    /// The next append starts at this offset, and names its source with this history.
     pub position: Position,
     /// The records from this offset on need another [`Resume`].
     pub until: Offset,
@@ -113,6 +114,8 @@ pub enum Error {
     Refused(PublishError),
     /// The shard has not looked at the request.
     Shard(MirrorError),
+    /// The caller knows no history of the source, but the position has moved on in one. From format 5 on.
+    Superseded,
 }
 
 impl fmt::Display for Error {
@@ -120,6 +123,12 @@ impl fmt::Display for Error {
         let refused = match self {
             Error::Position { stored } => return write!(out, "the target expects offset {stored} of the source"),
             Error::Shard(error) => return error.fmt(out),
+            Error::Superseded => {
+                return out.write_str(
+                    "the target has copied this source in format 5, and cannot continue in format 4. Run `polylog \
+                     upgrade finalize` at the source. If that is a mirror, also finalize and connect its primary",
+                );
+            }
             Error::Refused(refused) => refused,
         };
         match refused {

@@ -177,3 +177,67 @@ fn a_bare_position_joins_its_history_and_every_clone_continues_where_it_has_left
     let left = Request::Positions(vec![(to.partition, source(HistoryId(2)))]);
     assert_eq!(request(system, &ctx(1), to, left), Ok(Answer::Positions(vec![Offset(0)])), "a left history has no row");
 }
+
+/// After an upgrade, a link connects again and resumes, while the appends of its old connection are still on their way.
+/// The cells: the records that the old connection has delivered in time, and the source's end at the upgrade.
+#[test]
+fn a_connection_that_never_resumed_appends_nothing_once_another_has_resumed() {
+    const END: u64 = 4;
+    for (in_time, upgraded_at) in (0..END).flat_map(|in_time| (0..END).map(move |at| (in_time, at))) {
+        let cell = format!("{in_time} in time, upgraded at {upgraded_at}");
+        let system = &mut System::new(1, 1 << 20);
+        let to = declare(system, "t", 1, TopicSettings::default())[0];
+        for from in 0..in_time {
+            copy(system, to, from, "old").unwrap();
+        }
+        let starts = vec![Position { history: HistoryId(7), offset: Offset(upgraded_at) }];
+        let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
+        let Source { topic, index } = SOURCE;
+        let resume = Request::Resume(Resume { partition: to.partition, topic, index, ancestry, end: Offset(END) });
+        for next in in_time..END {
+            let Ok(Answer::Resumed(resumed)) = request(system, &ctx(1), to, resume.clone()) else { panic!("{cell}") };
+            assert_eq!((resumed.position.offset, resumed.has_diverged), (Offset(next), false), "{cell}");
+            assert_eq!(copy(system, to, in_time, "late"), Err(Error::Superseded), "{cell}");
+            let Request::Append(bare) = append(to, next, &batch("new")) else { unreachable!() };
+            let source = Source::in_history(topic, index, resumed.position.history);
+            request(system, &ctx(1), to, Request::Append(Append { source, ..bare })).unwrap();
+            system.crash(0);
+            assert_eq!(copy(system, to, in_time, "late"), Err(Error::Superseded), "{cell}");
+        }
+        assert_eq!(hops(system, to).len() as u64, END, "{cell}");
+    }
+}
+
+/// Resumes a source of nine records that one history has written, or that knows no history.
+fn resume(system: &mut System, to: Placement, history: Option<u64>) -> Result<Position, Error> {
+    let starts = Vec::from_iter(history.map(|id| Position { history: HistoryId(id), offset: Offset(0) }));
+    let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
+    let Source { topic, index } = SOURCE;
+    let resume = Resume { partition: to.partition, topic, index, ancestry, end: Offset(9) };
+    let Answer::Resumed(resumed) = request(system, &ctx(1), to, Request::Resume(resume))? else { panic!() };
+    Ok(resumed.position)
+}
+
+#[test]
+fn a_mirror_that_knows_no_history_leaves_the_bare_position_to_its_primary() {
+    let system = &mut System::new(1, 1 << 20);
+    let to = declare(system, "t", 1, TopicSettings::default())[0];
+    copy(system, to, 0, "a").unwrap();
+    assert_eq!(resume(system, to, None), Ok(Position { history: HistoryId::UNKNOWN, offset: Offset(1) }));
+    copy(system, to, 1, "b").unwrap();
+    assert_eq!(resume(system, to, Some(7)), Ok(Position { history: HistoryId(7), offset: Offset(2) }));
+    assert_eq!(copy(system, to, 2, "c"), Err(Error::Superseded));
+    assert_eq!(resume(system, to, None), Err(Error::Superseded));
+}
+
+/// A mirror in format 4 receives the positions in each history, but not the list that outdates the bare position.
+#[test]
+fn a_position_in_a_history_wins_over_an_older_bare_position() {
+    let system = &mut System::new(1, 1 << 20);
+    let to = declare(system, "t", 1, TopicSettings::default())[0];
+    copy(system, to, 0, "a").unwrap();
+    let source = Source::in_history(SOURCE.topic, SOURCE.index, HistoryId(7));
+    let mirrored = Append { partition: to.partition, source, from: Offset(0), to: Offset(4), batch: None };
+    request(system, &ctx(1), to, Request::Append(mirrored)).unwrap();
+    assert_eq!(resume(system, to, Some(7)), Ok(Position { history: HistoryId(7), offset: Offset(4) }));
+}

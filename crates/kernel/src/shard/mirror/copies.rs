@@ -28,6 +28,11 @@ use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, RequestId};
 
 /// An upper bound on the frame bytes of a position and of its account, whose name has at most 255 bytes.
 const PAIRS_BYTES: usize = entry_bytes(48) + entry_bytes(304);
+/// Takes the place of [`HistoryId::UNKNOWN`] in the positions of a source with an ancestry. It is part of stored keys.
+///
+/// A source that knows no history, as before format 5, appends at the *bare* key, which has no history in it. That key
+/// must differ from every key of a source with an ancestry, so that [`append`] can tell the two apart.
+const RESUMED_UNKNOWN: HistoryId = HistoryId(u64::MAX);
 
 /// Carries out a request. Every answer waits until the positions are durable.
 pub(super) fn handle(
@@ -90,27 +95,49 @@ fn stored(journal: &Journal, key: &Key) -> Option<Offset> {
     journal.state().machine::<CopyPositions>(COPY_POSITIONS)?.rows().get(key).copied()
 }
 
+/// The positions in the histories that a source has left. The first ancestry creates this list, at the bare key.
+fn left_histories<'a>(journal: &'a Journal, key: &Key) -> Option<&'a Vec<Position>> {
+    journal.state().machine::<CopyHistories>(COPY_HISTORIES)?.rows().get(key)
+}
+
 fn resume(journal: &mut Journal, ctx: &Ctx, request: &Resume) -> Result<Resumed, Error> {
     let partition = target(journal, ctx, request.partition)?;
     let hosted = partition.hosted.clone();
     let index = partition.index;
     let key = |history| Key::of(hosted.topic, index, Source::in_history(request.topic, request.index, history));
     let list_key = key(HistoryId::UNKNOWN);
-    let list = journal.state().machine::<CopyHistories>(COPY_HISTORIES).and_then(|all| all.rows().get(&list_key));
+    let list = left_histories(journal, &list_key);
+    let bare = stored(journal, &list_key);
+    // A mirror knows no history until its primary has finalized the upgrade and told it the ancestry. The primary then
+    // gives a name to records that the mirror has sent without one. Such a source therefore keeps the bare position,
+    // which the first real ancestry inherits. With a position of its own, both sites would copy each record.
+    if request.ancestry.starts.iter().all(|start| start.history == HistoryId::UNKNOWN) {
+        let position = Position { history: HistoryId::UNKNOWN, offset: bare.unwrap_or_default() };
+        return match (request.end, list) {
+            (Offset(0), _) => Ok(Resumed { position, until: position.offset, has_diverged: false }),
+            (_, None) => Ok(Resumed { position, until: Offset(u64::MAX), has_diverged: false }),
+            (_, Some(_)) => Err(Error::Superseded),
+        };
+    }
     let left_at = |history| list?.iter().find(|left| left.history == history).map(|left| left.offset);
-    let reached = |history| stored(journal, &key(history)).or_else(|| left_at(history));
-
-    let ranges = request.ancestry.ranges();
-    let newest_shared = || {
-        ranges.iter().rev().find_map(|(history, offsets)| {
-            let offset = reached(*history).filter(|offset| *offset >= offsets.start)?;
-            let has_other_successor = offset == offsets.end && left_at(*history).is_some();
-            Some((offset.min(offsets.end), offset > offsets.end || has_other_successor))
-        })
+    let reached = |history| {
+        stored(journal, &key(history)).or_else(|| if history == RESUMED_UNKNOWN { bare } else { left_at(history) })
     };
-    // A position from before format 5 is a bare offset. It holds for the first ancestry that arrives.
-    let bare = stored(journal, &list_key).filter(|_| list.is_none()).map(|offset| (offset, false));
-    let (offset, has_diverged) = bare.or_else(newest_shared).unwrap_or_default();
+
+    let mut ranges = request.ancestry.ranges();
+    for (history, _) in ranges.iter_mut().filter(|(history, _)| *history == HistoryId::UNKNOWN) {
+        *history = RESUMED_UNKNOWN;
+    }
+    let newest_shared = ranges.iter().rev().find_map(|(history, offsets)| {
+        let offset = reached(*history).filter(|offset| *offset >= offsets.start)?;
+        let has_other_successor = offset == offsets.end && left_at(*history).is_some();
+        Some((offset.min(offsets.end), offset > offsets.end || has_other_successor))
+    });
+    // A position from before format 5 is a bare offset. It holds for the first ancestry that arrives. A target that
+    // was a mirror in format 4 has received the later positions without the list, so those can be ahead of it.
+    let inherited = bare.filter(|_| list.is_none()).map(|offset| (offset, false));
+    let furthest = newest_shared.into_iter().chain(inherited).max_by_key(|(offset, _)| *offset);
+    let (offset, has_diverged) = furthest.unwrap_or_default();
     let begun = &ranges[..ranges.partition_point(|(_, offsets)| offsets.start <= offset)];
     let ((history, offsets), earlier) = begun.split_last().ok_or(Error::Refused(PublishError::Malformed))?;
     let resumed = Resumed { position: Position { history: *history, offset }, until: offsets.end, has_diverged };
@@ -125,7 +152,7 @@ fn resume(journal: &mut Journal, ctx: &Ctx, request: &Resume) -> Result<Resumed,
     let mut left = list.cloned().unwrap_or_default();
     left.retain(|left| begun.iter().all(|(history, _)| *history != left.history));
     let mut removals = Vec::new();
-    for (history, offsets) in earlier.iter().filter(|(history, _)| *history != HistoryId::UNKNOWN) {
+    for (history, offsets) in earlier.iter().filter(|(history, _)| *history != RESUMED_UNKNOWN) {
         left.push(Position { history: *history, offset: offsets.end.max(reached(*history).unwrap_or_default()) });
         // A missing position reads as 0. The first history keeps its row, or a late append from 0 would succeed twice.
         if offsets.start > Offset(0) && stored(journal, &key(*history)).is_some() {
@@ -160,6 +187,11 @@ fn check_capacity(journal: &Journal, ctx: &Ctx, topic: &str, bytes: u64) -> Resu
 fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, request: &Append) -> Result<(), Error> {
     let partition = target(journal, ctx, request.partition)?;
     let key = key_of(partition, request.source);
+    // The first ancestry has taken over the bare position, which no longer follows the records. An older connection can
+    // still deliver appends from that position. Accepting them would store the records a second time.
+    if left_histories(journal, &key).is_some() {
+        return Err(Error::Superseded);
+    }
     let position = stored(journal, &key);
     if position.unwrap_or_default() != request.from && !planted(Bug::CopyPositionIgnored) {
         return Err(Error::Position { stored: position.unwrap_or_default() });

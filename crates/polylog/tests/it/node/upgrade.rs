@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A single node keeps its format until an operator finalizes, in every storage mode. `torture` rolls a cluster.
+//! Linked sites may finalize in any order.
 
 use crate::node::cluster_members::cli;
+use crate::node::sites::{listener, run};
 use crate::support::kafka_client::Client;
-use crate::support::process::{Node, TestDir, refused, serve};
+use crate::support::process::{Node, TestDir, refused, serve, until};
 use crate::support::s3::Bucket;
 
 #[test]
@@ -45,4 +47,61 @@ fn downgrade_works_until_finalized(storage: &str, env: &[(&str, String)]) {
     node.kill();
     let (code, said) = refused(&command(true).output().unwrap());
     assert!(code != 0 && said.contains("has allowed format 5"), "{storage}: {said}");
+}
+
+/// A primary and its mirror both copy the topic `both` to a third site, as a failover needs. Only the mirror copies the
+/// topic `relayed`. Each `finalize` changes how one of the three sites names a position in those topics.
+#[test]
+fn a_copy_stores_each_record_once_in_whichever_order_its_sites_finalize() {
+    const TOPICS: [&str; 2] = ["both", "relayed"];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let dir = TestDir::new();
+        let sites = ["primary", "mirror", "target"].map(|name| start_in_previous_format(&dir, name));
+        let [primary, mirror, target] = &sites;
+        let mut producer = Client::connect(primary.kafka);
+        let mut consumer = Client::connect(target.kafka);
+        for topic in TOPICS {
+            producer.make_topic(topic);
+            consumer.make_topic(topic);
+        }
+        run(mirror, &format!("link create dr --kind mirror --from {}", listener(primary)), "");
+        run(mirror, "link wait dr", "");
+        let copy = format!("--kind copy --to {} --topic both", listener(target));
+        run(primary, &format!("link create first {copy}"), "");
+        run(mirror, &format!("link create second {copy} --topic relayed"), "");
+        let links = [(mirror, "dr"), (primary, "first"), (mirror, "second")];
+
+        let words = ["before", "one", "two", "three"];
+        for (word, finalized) in words.into_iter().zip([None].into_iter().chain(order.map(Some))) {
+            if let Some(index) = finalized {
+                run(&sites[index], "upgrade finalize", "");
+                // The links would connect again by themselves, but possibly only after the next `finalize`.
+                for (site, name) in links {
+                    run(site, &format!("link pause {name}"), "");
+                    run(site, &format!("link resume {name}"), "");
+                }
+            }
+            for topic in TOPICS {
+                producer.produce(topic, &[word.as_bytes()]);
+            }
+            until(|| TOPICS.iter().all(|topic| consumer.fetch_all(topic, 0).iter().any(|value| value == word)));
+        }
+        for (site, name) in links {
+            run(site, &format!("link wait {name}"), "");
+        }
+        for topic in TOPICS {
+            assert_eq!(consumer.fetch_all(topic, 0), words, "{topic}, with sites finalized in the order {order:?}");
+        }
+    }
+}
+
+fn start_in_previous_format(dir: &TestDir, name: &str) -> Node {
+    let start = |is_previous: bool| {
+        let mut command = serve(&dir.path().join(name));
+        command.args(["--links", "127.0.0.1:0", "--shards", "1"]);
+        command.env("POLYLOG_UPGRADE_ACT_AS_PREVIOUS", is_previous.to_string());
+        Node::from(command)
+    };
+    assert_eq!(start(true).terminate(), 0);
+    start(false)
 }
