@@ -13,7 +13,7 @@ use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Placement;
 use crate::log::read::Walk;
 use crate::mirror::ancestry::{Ancestry, HistoryId, Position};
-use crate::mirror::copies::{Answer, Append, Error, Request, Resume, Source, prepare};
+use crate::mirror::copies::{Answer, Append, Error, Request, Resume, Resumed, Source, prepare};
 use bytes::Bytes;
 use model::batch::{self, Batch, Header, NewRecord, Numbering, Records, Thinned, build};
 use model::compression::Compression;
@@ -149,18 +149,24 @@ fn a_batch_never_returns_to_its_first_site_and_stops_at_the_last_hop() {
     assert_eq!(ways.map(|(to, hops_max)| may_forward(at_hub.header(), to, hops_max)), [false, true, false]);
 }
 
+/// Resumes a source of nine records. `starts` has each history of its ancestry, with that history's first offset.
+fn resume(system: &mut System, to: Placement, starts: &[(u64, u64)]) -> Result<Resumed, Error> {
+    let starts = starts.iter().map(|&(id, at)| Position { history: HistoryId(id), offset: Offset(at) }).collect();
+    let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
+    let Source { topic, index } = SOURCE;
+    let resume = Resume { partition: to.partition, topic, index, ancestry, end: Offset(9) };
+    let Answer::Resumed(resumed) = request(system, &ctx(1), to, Request::Resume(resume))? else { panic!() };
+    Ok(resumed)
+}
+
 #[test]
-fn a_bare_position_joins_its_history_and_every_clone_continues_where_it_has_left_the_others() {
+fn a_legacy_position_joins_its_history_and_every_clone_continues_where_it_has_left_the_others() {
     let system = &mut System::new(1, 1 << 20);
     let to = declare(system, "t", 1, TopicSettings::default())[0];
-    copy(system, to, 0, "bare").unwrap();
+    copy(system, to, 0, "legacy").unwrap();
     let source = |history| Source::in_history(SOURCE.topic, SOURCE.index, history);
     let mut copy_next = |starts: &[(u64, u64)]| {
-        let starts = starts.iter().map(|&(id, at)| Position { history: HistoryId(id), offset: Offset(at) }).collect();
-        let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
-        let resume =
-            Resume { partition: to.partition, topic: SOURCE.topic, index: SOURCE.index, ancestry, end: Offset(9) };
-        let Ok(Answer::Resumed(resumed)) = request(system, &ctx(1), to, Request::Resume(resume)) else { panic!() };
+        let resumed = resume(system, to, starts).unwrap();
         let Position { history, offset } = resumed.position;
         let append =
             Append { partition: to.partition, source: source(history), from: offset, to: offset.plus(1), batch: None };
@@ -190,17 +196,13 @@ fn a_connection_that_never_resumed_appends_nothing_once_another_has_resumed() {
         for from in 0..in_time {
             copy(system, to, from, "old").unwrap();
         }
-        let starts = vec![Position { history: HistoryId(7), offset: Offset(upgraded_at) }];
-        let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
-        let Source { topic, index } = SOURCE;
-        let resume = Request::Resume(Resume { partition: to.partition, topic, index, ancestry, end: Offset(END) });
         for next in in_time..END {
-            let Ok(Answer::Resumed(resumed)) = request(system, &ctx(1), to, resume.clone()) else { panic!("{cell}") };
+            let resumed = resume(system, to, &[(7, upgraded_at)]).unwrap();
             assert_eq!((resumed.position.offset, resumed.has_diverged), (Offset(next), false), "{cell}");
             assert_eq!(copy(system, to, in_time, "late"), Err(Error::Superseded), "{cell}");
-            let Request::Append(bare) = append(to, next, &batch("new")) else { unreachable!() };
-            let source = Source::in_history(topic, index, resumed.position.history);
-            request(system, &ctx(1), to, Request::Append(Append { source, ..bare })).unwrap();
+            let Request::Append(legacy) = append(to, next, &batch("new")) else { unreachable!() };
+            let source = Source::in_history(SOURCE.topic, SOURCE.index, resumed.position.history);
+            request(system, &ctx(1), to, Request::Append(Append { source, ..legacy })).unwrap();
             system.crash(0);
             assert_eq!(copy(system, to, in_time, "late"), Err(Error::Superseded), "{cell}");
         }
@@ -208,36 +210,55 @@ fn a_connection_that_never_resumed_appends_nothing_once_another_has_resumed() {
     }
 }
 
-/// Resumes a source of nine records that one history has written, or that knows no history.
-fn resume(system: &mut System, to: Placement, history: Option<u64>) -> Result<Position, Error> {
-    let starts = Vec::from_iter(history.map(|id| Position { history: HistoryId(id), offset: Offset(0) }));
-    let ancestry = Ancestry { starts, epoch: LeaderEpoch(1) };
-    let Source { topic, index } = SOURCE;
-    let resume = Resume { partition: to.partition, topic, index, ancestry, end: Offset(9) };
-    let Answer::Resumed(resumed) = request(system, &ctx(1), to, Request::Resume(resume))? else { panic!() };
-    Ok(resumed.position)
+/// The target has copied four records in format 4, and has then followed the source into history 7. A backup from
+/// format 4 replaces the source, which writes up to some offset before it finalizes again. The cells: that offset, and
+/// whether the link had copied the four records before or after the first `finalize`.
+#[test]
+fn a_source_that_shares_only_records_of_format_4_reports_one_divergence() {
+    for (finalized_at, copied_before) in (1..7).flat_map(|at| [2, 4].map(|copied| (at, copied))) {
+        let cell = format!("finalized at {finalized_at}, {copied_before} copied before the first upgrade");
+        let system = &mut System::new(1, 1 << 20);
+        let to = declare(system, "t", 1, TopicSettings::default())[0];
+        for from in 0..copied_before {
+            copy(system, to, from, "old").unwrap();
+        }
+        let advance = |system: &mut System, starts: &[(u64, u64)]| {
+            let Resumed { position, until, has_diverged } = resume(system, to, starts).unwrap();
+            let source = Source::in_history(SOURCE.topic, SOURCE.index, position.history);
+            let end = until.min(position.offset.plus(2));
+            let append = Append { partition: to.partition, source, from: position.offset, to: end, batch: None };
+            request(system, &ctx(1), to, Request::Append(append)).unwrap();
+            system.crash(0);
+            (position.offset.0, has_diverged)
+        };
+        for from in (copied_before..=4).step_by(2) {
+            assert_eq!(advance(system, &[(7, 4)]), (from, false), "{cell}");
+        }
+        assert_eq!(advance(system, &[(8, finalized_at)]), (finalized_at.min(4), true), "{cell}");
+        assert!(!advance(system, &[(8, finalized_at)]).1, "{cell}");
+    }
 }
 
 #[test]
-fn a_mirror_that_knows_no_history_leaves_the_bare_position_to_its_primary() {
+fn a_mirror_that_knows_no_history_leaves_the_legacy_position_to_its_primary() {
     let system = &mut System::new(1, 1 << 20);
     let to = declare(system, "t", 1, TopicSettings::default())[0];
     copy(system, to, 0, "a").unwrap();
-    assert_eq!(resume(system, to, None), Ok(Position { history: HistoryId::UNKNOWN, offset: Offset(1) }));
+    assert_eq!(resume(system, to, &[]).unwrap().position, Position { history: HistoryId::UNKNOWN, offset: Offset(1) });
     copy(system, to, 1, "b").unwrap();
-    assert_eq!(resume(system, to, Some(7)), Ok(Position { history: HistoryId(7), offset: Offset(2) }));
+    assert_eq!(resume(system, to, &[(7, 0)]).unwrap().position, Position { history: HistoryId(7), offset: Offset(2) });
     assert_eq!(copy(system, to, 2, "c"), Err(Error::Superseded));
-    assert_eq!(resume(system, to, None), Err(Error::Superseded));
+    assert_eq!(resume(system, to, &[]), Err(Error::Superseded));
 }
 
-/// A mirror in format 4 receives the positions in each history, but not the list that outdates the bare position.
+/// A mirror in format 4 receives the positions in each history, but not the list that outdates the legacy position.
 #[test]
-fn a_position_in_a_history_wins_over_an_older_bare_position() {
+fn a_position_in_a_history_wins_over_an_older_legacy_position() {
     let system = &mut System::new(1, 1 << 20);
     let to = declare(system, "t", 1, TopicSettings::default())[0];
     copy(system, to, 0, "a").unwrap();
     let source = Source::in_history(SOURCE.topic, SOURCE.index, HistoryId(7));
     let mirrored = Append { partition: to.partition, source, from: Offset(0), to: Offset(4), batch: None };
     request(system, &ctx(1), to, Request::Append(mirrored)).unwrap();
-    assert_eq!(resume(system, to, Some(7)), Ok(Position { history: HistoryId(7), offset: Offset(4) }));
+    assert_eq!(resume(system, to, &[(7, 0)]).unwrap().position, Position { history: HistoryId(7), offset: Offset(4) });
 }

@@ -151,9 +151,9 @@ impl Receiver {
         }
         let mut positions = vec![Offset(0); offer.partition_count as usize];
         for (shard, sources) in by_shard {
-            let bare =
+            let legacy =
                 |&(index, partition): &_| (partition, Source::in_history(offer.source, index, HistoryId::UNKNOWN));
-            let request = copies::Request::Positions(sources.iter().map(bare).collect());
+            let request = copies::Request::Positions(sources.iter().map(legacy).collect());
             let reply = self.link.ask(shard, request.command()).await;
             let copies::Answer::Positions(found) = answer(reply).map_err(|why| why.unwrap_or_else(unavailable))? else {
                 return Err(unavailable());

@@ -299,6 +299,7 @@ impl Sender {
         };
         let mut ids = BTreeMap::new();
         let mut logs = Vec::new();
+        let mut legacy_ends = BTreeMap::new();
         for (_, id) in partitions {
             let Some(lane) = self.lanes.get_mut(id) else { continue };
             let Some((ancestry, end)) = found.remove(id) else {
@@ -307,6 +308,7 @@ impl Sender {
             };
             lane.epoch = ancestry.epoch;
             ids.insert(lane.address, *id);
+            legacy_ends.insert(lane.address, ancestry.starts.first().map_or(end, |first| first.offset));
             logs.push(SourceLog { address: lane.address, ancestry: ancestry.encode(), end });
         }
         // The target forgets a divergence when it moves to the new history. For an empty source it changes nothing,
@@ -316,10 +318,20 @@ impl Sender {
         for (address, preview) in previews.iter().filter(|(_, preview)| preview.has_diverged) {
             let (topic, _) = self.topics.get(&address.topic).ok_or_else(Halt::unfitting)?;
             let offset = preview.position.offset;
-            let detail = format!(
-                "the source was restored, cloned or promoted at offset {offset}; the target keeps the records that \
-                 this source lacks, and gets the new ones too"
-            );
+            let is_in_legacy_prefix = offset > Offset(0) && legacy_ends.get(address).is_some_and(|end| offset <= *end);
+            let detail = if is_in_legacy_prefix {
+                format!(
+                    "the source was restored, cloned or promoted; the target keeps the records that this source lacks, \
+                     and gets those from offset {offset} on. Format 4 has written the earlier ones, so only their \
+                     offsets were compared: the target lacks any that the source has written since its restore. To \
+                     get those, copy into another topic"
+                )
+            } else {
+                format!(
+                    "the source was restored, cloned or promoted at offset {offset}; the target keeps the records \
+                     that this source lacks, and gets the new ones too"
+                )
+            };
             self.link.common.lock().unrecorded.push(divergence(&topic.name, address.index, offset, detail));
         }
         self.link.record_incidents().await?;

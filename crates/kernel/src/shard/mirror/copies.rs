@@ -25,14 +25,15 @@ use crate::tables::copy_positions::{COPY_HISTORIES, COPY_POSITIONS, CopyHistorie
 use model::batch::{self, Keys};
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, RequestId};
+use std::ops::Range;
 
 /// An upper bound on the frame bytes of a position and of its account, whose name has at most 255 bytes.
 const PAIRS_BYTES: usize = entry_bytes(48) + entry_bytes(304);
-/// Takes the place of [`HistoryId::UNKNOWN`] in the positions of a source with an ancestry. It is part of stored keys.
+/// Names the records of a source that precede its first known history. It is part of stored keys.
 ///
-/// A source that knows no history, as before format 5, appends at the *bare* key, which has no history in it. That key
-/// must differ from every key of a source with an ancestry, so that [`append`] can tell the two apart.
-const RESUMED_UNKNOWN: HistoryId = HistoryId(u64::MAX);
+/// A source that knows no history at all, as before format 5, appends at the *legacy* key, which has no history in it.
+/// That key must differ from every key of a source with an ancestry, so that [`append`] can tell the two apart.
+const LEGACY_PREFIX: HistoryId = HistoryId(u64::MAX);
 
 /// Carries out a request. Every answer waits until the positions are durable.
 pub(super) fn handle(
@@ -95,9 +96,60 @@ fn stored(journal: &Journal, key: &Key) -> Option<Offset> {
     journal.state().machine::<CopyPositions>(COPY_POSITIONS)?.rows().get(key).copied()
 }
 
-/// The positions in the histories that a source has left. The first ancestry creates this list, at the bare key.
+/// The positions in the histories that a source has left. The first ancestry creates this list, at the legacy key.
 fn left_histories<'a>(journal: &'a Journal, key: &Key) -> Option<&'a Vec<Position>> {
     journal.state().machine::<CopyHistories>(COPY_HISTORIES)?.rows().get(key)
+}
+
+/// Everything that a target partition has stored about one source partition.
+struct Progress<'a> {
+    journal: &'a Journal,
+    /// The key of the position in a history.
+    key: &'a dyn Fn(HistoryId) -> Key,
+    /// `None` until the first ancestry has arrived.
+    left: Option<&'a Vec<Position>>,
+    /// The position at the legacy key.
+    legacy: Option<Offset>,
+}
+
+impl Progress<'_> {
+    fn left_at(&self, history: HistoryId) -> Option<Offset> {
+        self.left?.iter().find(|left| left.history == history).map(|left| left.offset)
+    }
+
+    /// The furthest position in a history. `None` if the target has never been there.
+    fn reached(&self, history: HistoryId) -> Option<Offset> {
+        let earlier = || if history == LEGACY_PREFIX { self.legacy } else { self.left_at(history) };
+        stored(self.journal, &(self.key)(history)).or_else(earlier)
+    }
+
+    /// The first offset that the target lacks of a source with these histories, and whether the two have diverged.
+    fn first_missing(&self, ranges: &[(HistoryId, Range<Offset>)]) -> (Offset, bool) {
+        let newest_shared = ranges.iter().rev().find_map(|(history, offsets)| {
+            let offset = self.reached(*history).filter(|offset| *offset >= offsets.start)?;
+            // A known history proves that the source's records behind `offset` are its true continuation. The legacy
+            // prefix proves nothing: a restored source may have written other records there, also before `offset`.
+            let is_at_fork = offset == offsets.end || *history == LEGACY_PREFIX;
+            let has_other_successor = is_at_fork && self.left_at(*history).is_some();
+            Some((offset.min(offsets.end), offset > offsets.end || has_other_successor))
+        });
+        // The legacy position holds for the first ancestry that arrives. A target that was a mirror in format 4 has
+        // received the later positions without the list, so those can be ahead of it.
+        let inherited = self.legacy.filter(|_| self.left.is_none()).map(|offset| (offset, false));
+        newest_shared.into_iter().chain(inherited).max_by_key(|(offset, _)| *offset).unwrap_or_default()
+    }
+
+    /// A mirror knows no history until its primary has finalized the upgrade and told it the ancestry. The primary then
+    /// gives a name to records that the mirror has sent without one. Such a source therefore keeps the legacy position,
+    /// which the first real ancestry inherits. With a position of its own, both sites would copy each record.
+    fn resume_without_history(&self, source_end: Offset) -> Result<Resumed, Error> {
+        let position = Position { history: HistoryId::UNKNOWN, offset: self.legacy.unwrap_or_default() };
+        match (source_end, self.left) {
+            (Offset(0), _) => Ok(Resumed { position, until: position.offset, has_diverged: false }),
+            (_, None) => Ok(Resumed { position, until: Offset(u64::MAX), has_diverged: false }),
+            (_, Some(_)) => Err(Error::Superseded),
+        }
+    }
 }
 
 fn resume(journal: &mut Journal, ctx: &Ctx, request: &Resume) -> Result<Resumed, Error> {
@@ -106,38 +158,17 @@ fn resume(journal: &mut Journal, ctx: &Ctx, request: &Resume) -> Result<Resumed,
     let index = partition.index;
     let key = |history| Key::of(hosted.topic, index, Source::in_history(request.topic, request.index, history));
     let list_key = key(HistoryId::UNKNOWN);
-    let list = left_histories(journal, &list_key);
-    let bare = stored(journal, &list_key);
-    // A mirror knows no history until its primary has finalized the upgrade and told it the ancestry. The primary then
-    // gives a name to records that the mirror has sent without one. Such a source therefore keeps the bare position,
-    // which the first real ancestry inherits. With a position of its own, both sites would copy each record.
+    let progress =
+        Progress { journal, key: &key, left: left_histories(journal, &list_key), legacy: stored(journal, &list_key) };
     if request.ancestry.starts.iter().all(|start| start.history == HistoryId::UNKNOWN) {
-        let position = Position { history: HistoryId::UNKNOWN, offset: bare.unwrap_or_default() };
-        return match (request.end, list) {
-            (Offset(0), _) => Ok(Resumed { position, until: position.offset, has_diverged: false }),
-            (_, None) => Ok(Resumed { position, until: Offset(u64::MAX), has_diverged: false }),
-            (_, Some(_)) => Err(Error::Superseded),
-        };
+        return progress.resume_without_history(request.end);
     }
-    let left_at = |history| list?.iter().find(|left| left.history == history).map(|left| left.offset);
-    let reached = |history| {
-        stored(journal, &key(history)).or_else(|| if history == RESUMED_UNKNOWN { bare } else { left_at(history) })
-    };
 
     let mut ranges = request.ancestry.ranges();
     for (history, _) in ranges.iter_mut().filter(|(history, _)| *history == HistoryId::UNKNOWN) {
-        *history = RESUMED_UNKNOWN;
+        *history = LEGACY_PREFIX;
     }
-    let newest_shared = ranges.iter().rev().find_map(|(history, offsets)| {
-        let offset = reached(*history).filter(|offset| *offset >= offsets.start)?;
-        let has_other_successor = offset == offsets.end && left_at(*history).is_some();
-        Some((offset.min(offsets.end), offset > offsets.end || has_other_successor))
-    });
-    // A position from before format 5 is a bare offset. It holds for the first ancestry that arrives. A target that
-    // was a mirror in format 4 has received the later positions without the list, so those can be ahead of it.
-    let inherited = bare.filter(|_| list.is_none()).map(|offset| (offset, false));
-    let furthest = newest_shared.into_iter().chain(inherited).max_by_key(|(offset, _)| *offset);
-    let (offset, has_diverged) = furthest.unwrap_or_default();
+    let (offset, has_diverged) = progress.first_missing(&ranges);
     let begun = &ranges[..ranges.partition_point(|(_, offsets)| offsets.start <= offset)];
     let ((history, offsets), earlier) = begun.split_last().ok_or(Error::Refused(PublishError::Malformed))?;
     let resumed = Resumed { position: Position { history: *history, offset }, until: offsets.end, has_diverged };
@@ -145,17 +176,19 @@ fn resume(journal: &mut Journal, ctx: &Ctx, request: &Resume) -> Result<Resumed,
     if offsets.start >= request.end {
         return Ok(Resumed { until: offset, ..resumed });
     }
-    if list.is_some() && stored(journal, &key(*history)) == Some(offset) {
+    // A return into the legacy prefix must change the list, or each later request would report the same divergence.
+    if progress.left.is_some() && stored(journal, &key(*history)) == Some(offset) && !has_diverged {
         return Ok(resumed);
     }
 
-    let mut left = list.cloned().unwrap_or_default();
+    let mut left = progress.left.cloned().unwrap_or_default();
     left.retain(|left| begun.iter().all(|(history, _)| *history != left.history));
     let mut removals = Vec::new();
-    for (history, offsets) in earlier.iter().filter(|(history, _)| *history != RESUMED_UNKNOWN) {
-        left.push(Position { history: *history, offset: offsets.end.max(reached(*history).unwrap_or_default()) });
+    for (history, offsets) in earlier {
+        let reached = progress.reached(*history).unwrap_or_default();
+        left.push(Position { history: *history, offset: offsets.end.max(reached) });
         // A missing position reads as 0. The first history keeps its row, or a late append from 0 would succeed twice.
-        if offsets.start > Offset(0) && stored(journal, &key(*history)).is_some() {
+        if offsets.start > Offset(0) && *history != LEGACY_PREFIX && stored(journal, &key(*history)).is_some() {
             removals.push(Entry::KvPair { which: COPY_POSITIONS, pair: CopyPositions::pair(&key(*history), None) });
         }
     }
@@ -187,8 +220,8 @@ fn check_capacity(journal: &Journal, ctx: &Ctx, topic: &str, bytes: u64) -> Resu
 fn append(now: Now, journal: &mut Journal, queues: &mut Queues, ctx: &Ctx, request: &Append) -> Result<(), Error> {
     let partition = target(journal, ctx, request.partition)?;
     let key = key_of(partition, request.source);
-    // The first ancestry has taken over the bare position, which no longer follows the records. An older connection can
-    // still deliver appends from that position. Accepting them would store the records a second time.
+    // The first ancestry has taken over the legacy position, which no longer follows the records. An older connection
+    // can still deliver appends from that position. Accepting them would store the records a second time.
     if left_histories(journal, &key).is_some() {
         return Err(Error::Superseded);
     }

@@ -3,10 +3,11 @@
 //! Linked sites may finalize in any order.
 
 use crate::node::cluster_members::cli;
-use crate::node::sites::{listener, run};
+use crate::node::sites::{listener, run, try_run};
 use crate::support::kafka_client::Client;
 use crate::support::process::{Node, TestDir, refused, serve, until};
 use crate::support::s3::Bucket;
+use std::process::Command;
 
 #[test]
 fn a_downgrade_works_until_an_operator_finalizes_on_a_disk() {
@@ -95,13 +96,57 @@ fn a_copy_stores_each_record_once_in_whichever_order_its_sites_finalize() {
     }
 }
 
+/// The restored source outgrows the copy's position while its link is paused, so no read ever shows it as too short.
+/// Format 4 cannot tell `x` from `b`. The link therefore cannot copy `x`, but it must say so.
+#[test]
+fn a_copy_reports_a_source_that_was_restored_from_format_4() {
+    let dir = TestDir::new();
+    let [mut source, target] = ["source", "target"].map(|name| start_in_previous_format(&dir, name));
+    let mut consumer = Client::connect(target.kafka);
+    consumer.make_topic("t");
+    Client::connect(source.kafka).make_topic("t");
+    let produce = |site: &Node, word: &str| Client::connect(site.kafka).produce("t", &[word.as_bytes()]);
+    produce(&source, "a");
+    run(&source, &format!("link create c --kind copy --to {} --topic t", listener(&target)), "");
+    run(&source, "link pause c", "");
+    assert_eq!(source.terminate(), 0);
+    let copied = Command::new("cp").current_dir(dir.path()).args(["-R", "source", "backup"]).status();
+    assert!(copied.unwrap().success());
+
+    let mut source = start(&dir, "source", false);
+    produce(&source, "b");
+    run(&source, "link resume c", "");
+    until(|| consumer.fetch_all("t", 0) == ["a", "b"]);
+    run(&source, "link pause c", "");
+    run(&target, "upgrade finalize", "");
+    run(&source, "upgrade finalize", "");
+    produce(&source, "c");
+    run(&source, "link resume c", "");
+    until(|| consumer.fetch_all("t", 0) == ["a", "b", "c"]);
+    assert_eq!(source.terminate(), 0);
+
+    let mut restored = start(&dir, "backup", false);
+    produce(&restored, "x");
+    produce(&restored, "y");
+    run(&restored, "link resume c", "");
+    until(|| try_run(&restored, "link status c", "").1.contains("cannot continue in format 4"));
+    // Without this restart, `finalize` would give `x` and `y` the running process's history, and both would arrive.
+    assert_eq!(restored.terminate(), 0);
+    let restored = start(&dir, "backup", false);
+    run(&restored, "upgrade finalize", "");
+    until(|| consumer.fetch_all("t", 0) == ["a", "b", "c", "y"]);
+    let status = try_run(&restored, "link status c", "").1;
+    assert!(status.contains("gets those from offset 2 on. Format 4 has written the earlier ones"), "{status}");
+}
+
+fn start(dir: &TestDir, name: &str, is_previous: bool) -> Node {
+    let mut command = serve(&dir.path().join(name));
+    command.args(["--links", "127.0.0.1:0", "--shards", "1"]);
+    command.env("POLYLOG_UPGRADE_ACT_AS_PREVIOUS", is_previous.to_string());
+    Node::from(command)
+}
+
 fn start_in_previous_format(dir: &TestDir, name: &str) -> Node {
-    let start = |is_previous: bool| {
-        let mut command = serve(&dir.path().join(name));
-        command.args(["--links", "127.0.0.1:0", "--shards", "1"]);
-        command.env("POLYLOG_UPGRADE_ACT_AS_PREVIOUS", is_previous.to_string());
-        Node::from(command)
-    };
-    assert_eq!(start(true).terminate(), 0);
-    start(false)
+    assert_eq!(start(dir, name, true).terminate(), 0);
+    start(dir, name, false)
 }
