@@ -128,6 +128,10 @@ impl Bench {
 
     /// Records the figures that the load has measured, even if a later step of the load fails.
     fn trial(&mut self, workload: &'static Workload, broker: &str, pair: u32) -> Result<(), String> {
+        // Without this check, the result would blame a broker that was given no time to start.
+        if Instant::now() >= self.deadline {
+            return Err("the run reached its time limit".to_owned());
+        }
         let deadline = self.plan.deadline(workload.quick_s_max).min(self.deadline);
         let mut trial = Trial::begin(&self.plan, workload, broker, deadline).map_err(|error| error.to_string())?;
         let outcome = (workload.load)(&mut trial);
