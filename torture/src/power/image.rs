@@ -115,17 +115,28 @@ pub fn write_initial(kernel: &Kernel, broker: &Path, to: &Path) -> Result<(), St
     }
     archive.add("bin/polylog", 0o100_755, &read(broker)?);
     let mut folders = vec!["bin".to_owned()];
-    for library in quiet(Command::new("ldd").arg(broker))?.split_whitespace().filter(|word| word.starts_with('/')) {
-        let name = library.trim_start_matches('/');
+    for (library, name) in quiet(Command::new("ldd").arg(broker))?.lines().filter_map(shared_library) {
         for (at, _) in name.match_indices('/') {
             if !folders.iter().any(|folder| folder == &name[..at]) {
                 archive.add(&name[..at], 0o040_755, &[]);
                 folders.push(name[..at].to_owned());
             }
         }
-        archive.add(name, 0o100_755, &read(Path::new(library))?);
+        archive.add(&name, 0o100_755, &read(Path::new(library))?);
     }
     fs::write(to, archive.end()).map_err(|error| format!("{}: {error}", to.display()))
+}
+
+/// Reads a line of `ldd`, and returns the library's path on the host and its name in the initramfs.
+///
+/// The guest has neither the host's `ld.so.cache` nor its `LD_LIBRARY_PATH`, so a library goes into `/lib`, where the
+/// loader always searches. Only the loader itself keeps its path, because the broker names it in full.
+fn shared_library(line: &str) -> Option<(&str, String)> {
+    match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, "=>", path, _] if path.starts_with('/') => Some((path, format!("lib/{name}"))),
+        [path, _] => Some((path, path.strip_prefix('/')?.to_owned())),
+        _ => None,
+    }
 }
 
 /// Creates an empty file system in a sparse file.
@@ -194,5 +205,12 @@ mod tests {
         assert!(bytes.starts_with(b"07070100000001000081a4"));
         assert_eq!(&bytes[110..116], b"a\0xyz\0");
         assert_eq!(bytes.len() % 4, 0);
+    }
+
+    #[test]
+    fn a_library_outside_the_default_folders_goes_where_the_guest_finds_it() {
+        let ldd = "\tlinux-vdso.so.1 (0x1)\n\tlibz.so.1 => /opt/z/libz.so.1 (0x2)\n\t/lib64/ld.so.2 (0x3)\n";
+        let found: Vec<_> = ldd.lines().filter_map(shared_library).collect();
+        assert_eq!(found, [("/opt/z/libz.so.1", "lib/libz.so.1".into()), ("/lib64/ld.so.2", "lib64/ld.so.2".into())]);
     }
 }
