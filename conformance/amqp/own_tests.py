@@ -27,25 +27,33 @@ TEST_S_MAX = 120
 # The management API port that these suites hard-code.
 MANAGEMENT_PORT = 15672
 MANAGERS = ("amqp091-go", "amqpstorm")
-GO_TEST = re.compile(r"^--- (PASS|FAIL|SKIP): (\S+)", re.MULTILINE)
-GO_OUTCOMES = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}
+GO_TEST = re.compile(r"^(?:Test|Fuzz|Example)\w*$", re.MULTILINE)
+GO_VERDICT = re.compile(r"^--- (PASS|SKIP): ", re.MULTILINE)
+GO_OUTCOMES = {"PASS": "passed", "SKIP": "skipped"}
 
 
 def go_tests(_python, program, broker, tests=()):
-    """Runs all tests of a Go test binary, or the named tests."""
-    pattern = "|".join(tests) if tests else "."
-    command = [program, "-test.v", f"-test.timeout={RUN_S_MAX}s", f"-test.run=^({pattern})" + ("$" if tests else "")]
+    """Runs all tests of a Go test binary, or the named tests.
+
+    Each test gets a process of its own, because a panic or a timeout ends the whole process. Neither that test nor the
+    later ones would then report an outcome.
+    """
     environment = {**os.environ, "AMQP_URL": f"amqp://guest:guest@{broker.address}/"}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=RUN_S_MAX + 10, check=False)
-    found = list(GO_TEST.finditer(done.stdout))
-    outcomes = {}
-    start = 0
-    for match in found:
-        # A test's output precedes its outcome line.
-        outcomes[match[2]] = (GO_OUTCOMES[match[1]], done.stdout[start : match.start()][-1500:])
-        start = match.end()
-    expect(outcomes, lambda: f"no test was run: {done.stdout[-2000:]}{done.stderr[-2000:]}")
-    return outcomes
+
+    def output(*options):
+        command = [program, f"-test.timeout={TEST_S_MAX}s", *options]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=RUN_S_MAX, check=False)
+
+    def outcome(test):
+        done = output("-test.v", f"-test.run=^{test}$")
+        verdict = GO_VERDICT.search(done.stdout)
+        if done.returncode != 0 or verdict is None:
+            return "failed", done.stdout[-1500:] + done.stderr[:3000]
+        return GO_OUTCOMES[verdict[1]], done.stdout[: verdict.start()][-1500:]
+
+    tests = tests or GO_TEST.findall(output("-test.list=.").stdout)
+    expect(tests, lambda: f"{program} lists no test")
+    return {test: outcome(test) for test in tests}
 
 
 def python_tests(python, folder, broker, tests, plugins, environment, default):
@@ -107,6 +115,8 @@ def main(kind, name, program, python, broker, scratch):
     management = {"amqp.management_bind": f"127.0.0.1:{MANAGEMENT_PORT}"} if kind is Polylog else {"management": MANAGEMENT_PORT}
     with kind(management) if name in MANAGERS else kind().demoted() as served:
         outcomes = SUITES[name](python, program, served)
+        # A client can lose a race on a busy machine. With recovery on, a call of amqp091-go 1.17.0 never returns if the
+        # client has already reopened the channel that the broker closed in its answer.
         again = [test for test, told in outcomes.items() if told[0] == "failed" and test not in missing]
         if again:
             outcomes.update(SUITES[name](python, program, served, again))
