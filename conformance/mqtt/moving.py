@@ -6,8 +6,10 @@ import concurrent.futures
 import contextlib
 import functools
 import itertools
+import select
 import signal
 import socket
+import socketserver
 import threading
 import time
 
@@ -77,6 +79,37 @@ def retained(broker):
         return {message.topic: message.payload.decode() for message in messages if message.retain}
 
 
+@contextlib.contextmanager
+def slow_reader_proxy(mosquitto):
+    """Yields the address of a proxy that reads no answer until Mosquitto has handled the whole request.
+
+    Mosquitto drops retained messages only while its socket is full, which a fast reader can prevent. It has one thread,
+    so it has handled a request once it has served a later connection.
+    """
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            # The case restarts Mosquitto. The client then sees its connection close, as it would without the proxy.
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", mosquitto.port())) as upstream:
+                while True:
+                    source = select.select([self.request, upstream], [], [])[0][0]
+                    if not (data := source.recv(1 << 20)):
+                        return
+                    if source is upstream:
+                        self.request.sendall(data)
+                    else:
+                        upstream.sendall(data)
+                        publish(mosquitto, {})
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
 class Move:
     def __init__(self, here, there, version):
         self.here, self.there, self.version = here, there, version
@@ -138,16 +171,17 @@ def fifty_thousand_values(move):
 
 def cut_read(move):
     """80 MB exceed the sockets' buffers and the queue, so Mosquitto cuts each read short."""
-    link = move.linked({"a/first": "1", "z/last": "1"}, direction="in")
-    with move.outage(link):
-        publish(move.there, {f"a/{number}": "x" * 20_000 for number in range(4_000)})
-    link.await_reason("only a part of the retained messages")
-    with subscriber(move.here, "z/last") as (_, messages):
-        link.until(lambda: messages, "the value behind the cut is still here")
-    link.expect_difference("only a part")
-    move.restart_there("max_queued_messages 100000")
-    link.await_caught_up()
-    move.expect_count(link, 4_002)
+    with slow_reader_proxy(move.there) as address:
+        link = move.linked({"a/first": "1", "z/last": "1"}, direction="in", addresses=[address])
+        with move.outage(link):
+            publish(move.there, {f"a/{number}": "x" * 20_000 for number in range(4_000)})
+        link.await_reason("only a part of the retained messages")
+        with subscriber(move.here, "z/last") as (_, messages):
+            link.until(lambda: messages, "the value behind the cut is still here")
+        link.expect_difference("only a part")
+        move.restart_there("max_queued_messages 100000")
+        link.await_caught_up()
+        move.expect_count(link, 4_002)
 
 
 def changes_during_a_kill(move):
