@@ -24,6 +24,18 @@ class Skip(Exception):
     BY_DESIGN = "only the whole suite against one node runs it"
 
 
+class Retried:
+    """The return value of a case that runs a client's own tests, and retries those that fail.
+
+    `failures` maps each retried test to the output of its first failure. They become the case's reason, which the run
+    reports like the retry of a whole case. An occasional hang of the broker would otherwise pass unseen.
+    """
+
+    def __init__(self, note, failures):
+        self.note = note
+        self.reason = "\n".join(f"after a retry of {test}; the first: {output}" for test, output in failures.items())
+
+
 class Refused(Exception):
     """The broker returned the protocol error `code`."""
 
@@ -116,6 +128,9 @@ class Case:
         reason, note = "", None
         try:
             note = self.run()
+            if isinstance(note, Retried):
+                reason = note.reason
+                note = note.note
             outcome = "passed"
         except Skip as skip:
             outcome, reason = "skipped", str(skip)

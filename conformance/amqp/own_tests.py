@@ -18,7 +18,7 @@ import sys
 
 from broker import Broker, Served
 from brokers import Polylog, RabbitMq
-from case import Case, Skip, expect
+from case import Case, Retried, Skip, expect
 from missing import TESTS
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -109,7 +109,7 @@ SUITES = {"amqp091-go": go_tests, "py-amqp": py_amqp, "kombu": kombu, "amqpstorm
 
 
 def main(kind, name, program, python, broker, scratch):
-    """Runs a suite, and prints {test: [outcome, reason]} in its last line."""
+    """Runs a suite, and prints [{test: [outcome, reason]}, {retried test: its first reason}] in its last line."""
     Broker.program, Served.scratch = broker, scratch
     kind, missing = (Polylog, TESTS[name]) if kind == Polylog.brand else (RabbitMq, {})
     management = {"amqp.management_bind": f"127.0.0.1:{MANAGEMENT_PORT}"} if kind is Polylog else {"management": MANAGEMENT_PORT}
@@ -117,10 +117,10 @@ def main(kind, name, program, python, broker, scratch):
         outcomes = SUITES[name](python, program, served)
         # A client can lose a race on a busy machine. With recovery on, a call of amqp091-go 1.17.0 never returns if the
         # client has already reopened the channel that the broker closed in its answer.
-        again = [test for test, told in outcomes.items() if told[0] == "failed" and test not in missing]
-        if again:
-            outcomes.update(SUITES[name](python, program, served, again))
-    print(json.dumps(outcomes))
+        failures = {test: told[1] for test, told in outcomes.items() if told[0] == "failed" and test not in missing}
+        if failures:
+            outcomes.update(SUITES[name](python, program, served, list(failures)))
+    print(json.dumps([outcomes, failures]))
 
 
 def run(shared, name):
@@ -137,13 +137,14 @@ def run(shared, name):
     missing = TESTS[name] if shared.kind is Polylog else {}
     wrong = []
     note = {}
-    for test, (outcome, reason) in sorted(json.loads(done.stdout.splitlines()[-1]).items()):
+    outcomes, failures = json.loads(done.stdout.splitlines()[-1])
+    for test, (outcome, reason) in sorted(outcomes.items()):
         wanted = "failed" if test in missing else outcome if outcome == "skipped" else "passed"
         if outcome != wanted:
             wrong.append(f"{test}: {outcome}, and not {wanted}\n{reason}")
         note[test] = [outcome, missing.get(test, "") or (reason.removeprefix("Skipped: ") if outcome == "skipped" else "")]
     expect(not wrong, lambda: "\n\n".join(wrong))
-    return note
+    return Retried(note, failures)
 
 
 def cases(shared):

@@ -12,7 +12,7 @@ import sys
 
 import cluster
 from broker import Broker
-from case import Case, Skip, expect
+from case import Case, Retried, Skip, expect
 
 NAME = "kafka/kafka-python's own integration tests"
 # The broker version. The suite skips tests that need a newer one.
@@ -34,13 +34,15 @@ def own_tests(shared):
         raise Skip(shared.absent.get("kafka-python-tests", "they were not fetched"))
     folder = shared.programs["kafka-python-tests"]
     ours = shared.kind is Broker
+    failures = {}
     with shared.fresh({"kafka.default_partitions": 4} if ours else None) as broker:
         outcomes = run(folder, broker, ["test/integration"])
         for _ in range(TRIES_MAX - 1):
             again = [test for test, told in outcomes.items() if told["outcome"] == "failed" and test not in MISSING]
             if not again:
                 break
-            print(f"once more: {', '.join(again)}", flush=True)
+            for test in again:
+                failures.setdefault(test, outcomes[test]["reason"])
             outcomes.update(run(folder, broker, [f"test/integration/{test}" for test in again]))
     expect(len(outcomes) > 40, f"only {len(outcomes)} tests were run")
     missing = MISSING if ours else {}
@@ -55,7 +57,7 @@ def own_tests(shared):
         why = told["reason"].removeprefix("Skipped: ") if told["outcome"] == "skipped" else missing.get(test, "")
         note[test] = [told["outcome"], why]
     expect(not wrong, lambda: "\n\n".join(wrong))
-    return note
+    return Retried(note, failures)
 
 
 def run(folder, broker, tests):
