@@ -11,17 +11,19 @@ a distributed worker, with its state topics and its Connect group on the target.
 
 import os
 import signal
+import struct
 import subprocess
 
 from case import DEAD_ADDRESS, Case, Refused, Skip, equal, expect, until
 from group_wire import GroupWire
 from records import numbered
 from tools import KafkaTools
-from wire import batch
+from wire import batch, string
 
 NAME = "connect"
 STANDALONE = "org.apache.kafka.connect.cli.ConnectStandalone"
 MIRROR = "org.apache.kafka.connect.mirror.MirrorMaker"
+OFFSET_SYNCS = "mm2-offset-syncs.target.internal"
 # The config resource type for topics.
 TOPIC = 2
 # Jetty, Jersey and the classpath scan are slow next to a busy broker.
@@ -238,25 +240,41 @@ def mirror(shared):
         place = folder(source, "mirror")
         from_wire.made(topic, 2)
         equal(from_wire.alter_configs(TOPIC, topic, {"retention.ms": "7200000"}), 0, "the source's setting: error")
-        for partition in (0, 1):
-            from_wire.produce(topic, batch(numbered(50)), partition=partition)
-        # One partition is fully consumed, the other halfway.
-        equal(set(from_wire.commit(group, {(topic, 0): 50, (topic, 1): 25}).values()), {0}, "errors of the commit")
+        records = numbered(50)
+        from_wire.produce(topic, batch(records), partition=0)
+        from_wire.produce(topic, batch(records[:25]), partition=1)
+        # One partition is fully consumed, the other halfway once its second half has been produced.
+        equal(set(from_wire.commit(group, {(topic, 0): 50}).values()), {0}, "errors of the commit")
         properties = os.path.join(place, "mirror.properties")
         write_properties(properties, mirror_properties(source.address, target.address, topic))
         with Worker(place, MIRROR, [properties]) as worker:
+            # MirrorMaker translates an offset only if it has an offset sync at or before that offset. It keeps ten
+            # syncs in flight, and replaces a partition's waiting sync by the next one. The partition that it copies
+            # second may thus get a sync for its last record alone, with Apache Kafka too.
+            worker.until(lambda: has_offset_sync(from_wire, topic, 1), "the first half has an offset sync")
+            from_wire.produce(topic, batch(records[25:]), partition=1)
+            equal(set(from_wire.commit(group, {(topic, 1): 25}).values()), {0}, "errors of the commit")
             worker.until(lambda: ends(to_wire, topic) == [50, 50], "the records arrive")
             for partition in (0, 1):
                 piece = to_wire.fetch_all(topic, partition)
-                expect(all(record.value in piece for record in numbered(50)), f"a record of partition {partition} is not there")
+                expect(all(record.value in piece for record in records), f"a record of partition {partition} is not there")
             worker.until(lambda: to_wire.committed(group, topic, [0])[0] == 50, "the group stands at the end")
-            # MirrorMaker samples offset pairs, so a mid-partition offset may translate early, but never late.
+            # MirrorMaker samples its offset syncs, so a mid-partition offset may translate early, but never late.
             worker.until(lambda: 0 < to_wire.committed(group, topic, [1])[1] <= 25, "the group stands in the middle")
             worker.until(lambda: retention(to_wire, topic) == retention(from_wire, topic), "the setting arrives")
             from_wire.produce(topic, batch(numbered(10)), partition=1)
             worker.until(lambda: ends(to_wire, topic) == [50, 60], "later records arrive")
             worker.stop()
     expect(target.alive(), lambda: f"the target ended:\n{target.log()}")
+
+
+def has_offset_sync(wire, topic, partition):
+    """Whether the source holds an offset sync of the partition. Its key is the topic's name and the partition."""
+    try:
+        return string(topic) + struct.pack(">i", partition) in wire.fetch_all(OFFSET_SYNCS)
+    except Refused:
+        # Not made yet.
+        return False
 
 
 def retention(wire, topic):
