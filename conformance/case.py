@@ -27,13 +27,14 @@ class Skip(Exception):
 class Retried:
     """The return value of a case that runs a client's own tests, and retries those that fail.
 
-    `failures` maps each retried test to the output of its first failure. They become the case's reason, which the run
-    reports like the retry of a whole case. An occasional hang of the broker would otherwise pass unseen.
+    `retried` maps each retried test to the outputs of its failures. Their number and the first output become the case's
+    reason, which the run reports like the retry of a whole case. An occasional hang of the broker would otherwise pass
+    unseen.
     """
 
-    def __init__(self, note, failures):
+    def __init__(self, note, retried):
         self.note = note
-        self.reason = "\n".join(f"after a retry of {test}; the first: {output}" for test, output in failures.items())
+        self.reason = "\n".join(f"{test} at try {len(outputs) + 1}; the first: {outputs[0]}" for test, outputs in retried.items())
 
 
 class Refused(Exception):

@@ -18,12 +18,14 @@ import sys
 
 from broker import Broker, Served
 from brokers import Polylog, RabbitMq
-from case import Case, Retried, Skip, expect
+from case import Case, Skip, expect
+from client_tests import RUN_S_MAX, TEST_S_MAX, judge, run_pytest, run_with_retries
 from missing import TESTS
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-RUN_S_MAX = 900
-TEST_S_MAX = 120
+# A client can lose a race on a busy machine. With recovery on, a call of amqp091-go 1.17.0 never returns if the client
+# has already reopened the channel that the broker closed in its answer.
+TRIES_MAX = 2
 # The management API port that these suites hard-code.
 MANAGEMENT_PORT = 15672
 MANAGERS = ("amqp091-go", "amqpstorm")
@@ -32,7 +34,7 @@ GO_VERDICT = re.compile(r"^--- (PASS|SKIP): ", re.MULTILINE)
 GO_OUTCOMES = {"PASS": "passed", "SKIP": "skipped"}
 
 
-def go_tests(_python, program, broker, tests=()):
+def go_tests(_python, program, broker, tests):
     """Runs all tests of a Go test binary, or the named tests.
 
     Each test gets a process of its own, because a panic or a timeout ends the whole process. Neither that test nor the
@@ -56,43 +58,26 @@ def go_tests(_python, program, broker, tests=()):
     return {test: outcome(test) for test in tests}
 
 
-def python_tests(python, folder, broker, tests, plugins, environment, default):
+def python_tests(python, folder, tests, plugins, environment, default):
     """Runs `default`, or the named tests, with pytest."""
-    outcomes = os.path.join(broker.scratch, f"outcomes-{os.path.basename(folder)}.jsonl")
-    if os.path.exists(outcomes):
-        os.remove(outcomes)
-    command = [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "outcomes", "--show-capture=no"]
-    command += [word for plugin in plugins for word in ("-p", plugin)] + [f"--timeout={TEST_S_MAX}"]
-    environment = {
-        **os.environ, "PYTHONPATH": os.pathsep.join([HERE, os.path.dirname(HERE)]), "PYTHONDONTWRITEBYTECODE": "1", "OUTCOMES": outcomes,
-        **environment,
-    }
-    command += [os.path.join(os.path.dirname(default[0]), test) for test in tests] or default
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_S_MAX, check=False)
-    # Exit code 1 means failed tests, which are checked individually.
-    expect(done.returncode in (0, 1), lambda: f"pytest: {done.returncode}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}")
-    told = {}
-    with open(outcomes, encoding="utf-8") as file:
-        for line in map(json.loads, file):
-            # A test's worst report is its outcome.
-            if told.get(line["test"], ("",))[0] != "failed":
-                told[line["test"]] = line["outcome"], line["reason"]
-    return told
+    arguments = [word for plugin in plugins for word in ("-p", plugin)]
+    arguments += [os.path.join(os.path.dirname(default[0]), test) for test in tests] or default
+    return run_pytest(python, folder, arguments, {"PYTHONDONTWRITEBYTECODE": "1", **environment}, HERE)
 
 
-def py_amqp(python, folder, broker, tests=()):
+def py_amqp(python, folder, broker, tests):
     host, port = broker.host_port
     environment = {"RABBITMQ_HOST": host, "RABBITMQ_5672_TCP": str(port)}
-    return python_tests(python, folder, broker, tests, [], environment, ["t/integration/test_rmq.py", "-k", "not tls"])
+    return python_tests(python, folder, tests, [], environment, ["t/integration/test_rmq.py", "-k", "not tls"])
 
 
-def kombu(python, folder, broker, tests=()):
+def kombu(python, folder, broker, tests):
     host, port = broker.host_port
     environment = {"RABBITMQ_HOST": host, "RABBITMQ_5672_TCP": str(port)}
-    return python_tests(python, folder, broker, tests, [], environment, ["t/integration/test_py_amqp.py"])
+    return python_tests(python, folder, tests, [], environment, ["t/integration/test_py_amqp.py"])
 
 
-def amqpstorm(python, folder, broker, tests=()):
+def amqpstorm(python, folder, broker, tests):
     host, port = broker.host_port
     address = f"amqp://guest:guest@{broker.address}/%2F"
     environment = {
@@ -101,7 +86,7 @@ def amqpstorm(python, folder, broker, tests=()):
     }
     where = "amqpstorm/tests/functional/"
     default = [where, f"--ignore={where}ssl", f"--ignore={where}management"]
-    return python_tests(python, folder, broker, tests, ["amqpstorm_port"], environment, default)
+    return python_tests(python, folder, tests, ["amqpstorm_port"], environment, default)
 
 
 # Suite name -> runner.
@@ -109,18 +94,13 @@ SUITES = {"amqp091-go": go_tests, "py-amqp": py_amqp, "kombu": kombu, "amqpstorm
 
 
 def main(kind, name, program, python, broker, scratch):
-    """Runs a suite, and prints [{test: [outcome, reason]}, {retried test: its first reason}] in its last line."""
+    """Runs a suite, and prints [{test: [outcome, reason]}, {retried test: its failures}] in its last line."""
     Broker.program, Served.scratch = broker, scratch
     kind, missing = (Polylog, TESTS[name]) if kind == Polylog.brand else (RabbitMq, {})
     management = {"amqp.management_bind": f"127.0.0.1:{MANAGEMENT_PORT}"} if kind is Polylog else {"management": MANAGEMENT_PORT}
     with kind(management) if name in MANAGERS else kind().demoted() as served:
-        outcomes = SUITES[name](python, program, served)
-        # A client can lose a race on a busy machine. With recovery on, a call of amqp091-go 1.17.0 never returns if the
-        # client has already reopened the channel that the broker closed in its answer.
-        failures = {test: told[1] for test, told in outcomes.items() if told[0] == "failed" and test not in missing}
-        if failures:
-            outcomes.update(SUITES[name](python, program, served, list(failures)))
-    print(json.dumps([outcomes, failures]))
+        result = run_with_retries(lambda tests: SUITES[name](python, program, served, tests), missing, TRIES_MAX)
+    print(json.dumps(result))
 
 
 def run(shared, name):
@@ -134,17 +114,8 @@ def run(shared, name):
         command = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh", *command]
     done = subprocess.run(command, capture_output=True, text=True, timeout=3 * RUN_S_MAX, check=False)
     expect(done.returncode == 0, lambda: f"it ended with {done.returncode}:\n{done.stdout[-1000:]}\n{done.stderr[-3000:]}")
-    missing = TESTS[name] if shared.kind is Polylog else {}
-    wrong = []
-    note = {}
-    outcomes, failures = json.loads(done.stdout.splitlines()[-1])
-    for test, (outcome, reason) in sorted(outcomes.items()):
-        wanted = "failed" if test in missing else outcome if outcome == "skipped" else "passed"
-        if outcome != wanted:
-            wrong.append(f"{test}: {outcome}, and not {wanted}\n{reason}")
-        note[test] = [outcome, missing.get(test, "") or (reason.removeprefix("Skipped: ") if outcome == "skipped" else "")]
-    expect(not wrong, lambda: "\n\n".join(wrong))
-    return Retried(note, failures)
+    outcomes, retried = json.loads(done.stdout.splitlines()[-1])
+    return judge(outcomes, retried, TESTS[name] if shared.kind is Polylog else {})
 
 
 def cases(shared):

@@ -5,24 +5,22 @@ The case passes if exactly the tests in `MISSING` fail, so remove a test from th
 outcome appears on the page.
 """
 
-import json
 import os
-import subprocess
 import sys
 
 import cluster
 from broker import Broker
-from case import Case, Retried, Skip, expect
+from case import Case, Skip, expect
+from client_tests import judge, run_pytest, run_with_retries
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 NAME = "kafka/kafka-python's own integration tests"
 # The broker version. The suite skips tests that need a newer one.
 SPOKEN_VERSION = "4.4.0"
-RUN_S_MAX = 900
 # Attempts per failing test; retries are reported. kafka-python 3.0.12 loses a subscription made during its first
 # metadata request, then sleeps until the next refresh, five minutes later. A fast broker triggers this more often: 8 of
 # 24 runs on a quiet machine.
 TRIES_MAX = 6
-TEST_S_MAX = 120
 # Expected failures: test -> reason.
 MISSING = {}
 if cluster.IS_ON:
@@ -34,61 +32,25 @@ def own_tests(shared):
         raise Skip(shared.absent.get("kafka-python-tests", "they were not fetched"))
     folder = shared.programs["kafka-python-tests"]
     ours = shared.kind is Broker
-    failures = {}
     with shared.fresh({"kafka.default_partitions": 4} if ours else None) as broker:
-        outcomes = run(folder, broker, ["test/integration"])
-        for _ in range(TRIES_MAX - 1):
-            again = [test for test, told in outcomes.items() if told["outcome"] == "failed" and test not in MISSING]
-            if not again:
-                break
-            for test in again:
-                failures.setdefault(test, outcomes[test]["reason"])
-            outcomes.update(run(folder, broker, [f"test/integration/{test}" for test in again]))
+        outcomes, retried = run_with_retries(lambda tests: run(folder, broker, tests), MISSING, TRIES_MAX)
     expect(len(outcomes) > 40, f"only {len(outcomes)} tests were run")
-    missing = MISSING if ours else {}
-    wrong = []
-    for test, told in outcomes.items():
-        wanted = "failed" if test in missing else told["outcome"] if told["outcome"] == "skipped" else "passed"
-        if told["outcome"] != wanted:
-            wrong.append(f"{test}: {told['outcome']}, and not {wanted}\n{told['reason']}")
-    wrong += [f"{test} was not run" for test in missing if test not in outcomes]
-    note = {}
-    for test, told in sorted(outcomes.items()):
-        why = told["reason"].removeprefix("Skipped: ") if told["outcome"] == "skipped" else missing.get(test, "")
-        note[test] = [told["outcome"], why]
-    expect(not wrong, lambda: "\n\n".join(wrong))
-    return Retried(note, failures)
+    return judge(outcomes, retried, MISSING if ours else {})
 
 
 def run(folder, broker, tests):
-    here = os.path.dirname(os.path.abspath(__file__))
-    outcomes = broker.data_dir + ".outcomes"
-    if os.path.exists(outcomes):
-        os.remove(outcomes)
+    """Runs all integration tests, or the named tests."""
     environment = {
-        **os.environ,
-        "PYTHONPATH": os.pathsep.join([here, os.path.dirname(here)]),
         "KAFKA_URI": f"kafka://{broker.address}",
         "KAFKA_VERSION": SPOKEN_VERSION,
         # The Kafka installation directory, which only has to exist.
         "KAFKA_ROOT": folder,
         "TESTS": folder,
-        "OUTCOMES": outcomes,
     }
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "kafka_python_plugin", "-p", "outcomes", "-p", "no:cacheprovider"]
-    command += ["--show-capture=no", f"--timeout={TEST_S_MAX}", *tests]
-    # These tests launch their own TLS broker.
-    command += ["--ignore=test/integration/test_ssl_integration.py"]
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_S_MAX, check=False)
-    # Exit code 1 means failed tests, which are checked individually.
-    expect(done.returncode in (0, 1), lambda: f"pytest: {done.returncode}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}")
-    told = {}
-    with open(outcomes, encoding="utf-8") as file:
-        for line in map(json.loads, file):
-            # A test's worst report is its outcome.
-            if told.get(line["test"], {}).get("outcome") != "failed":
-                told[line["test"]] = line
-    return told
+    # The ignored tests launch their own TLS broker.
+    arguments = ["-p", "kafka_python_plugin", "--ignore=test/integration/test_ssl_integration.py"]
+    arguments += [f"test/integration/{test}" for test in tests] or ["test/integration"]
+    return run_pytest(sys.executable, folder, arguments, environment, HERE)
 
 
 def cases(shared):
