@@ -13,12 +13,16 @@
 //! - Nothing interrupts a running operation, because its answer may carry settled messages.
 //! - The turns are far fewer than the connections, so a full listener always has a connection to evict.
 //! - A request with the operator's token is never evicted.
+//! - A user with few connections keeps them on a full listener. A new connection would wait behind the whole flood.
 
 use contract::memory::network;
-use model::shares::largest_owner;
+use model::shares::{Usage, largest_owner};
 use ops::admin::Admin;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Duration;
@@ -32,7 +36,7 @@ pub const FIRST_HEAD_MAX: Duration = Duration::from_secs(5);
 /// A connection has this long to read an answer and to send the head of its next request.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Eviction spares a new connection, request or answer for this long, so that the clients of one burst do not evict
-/// each other. A flooded listener thus admits about 1,000 connections a second.
+/// each other. A flooded listener thus admits at most about 1,000 connections a second.
 const GRACE: Duration = Duration::from_millis(250);
 /// An evicted request has this long to take its refusal. The time is below [`GRACE`], so such sockets are fewer than
 /// [`CONNECTIONS_MAX`].
@@ -61,9 +65,11 @@ pub enum Phase {
 }
 
 /// The connections of one listener.
+#[derive(Clone)]
 pub struct Admission {
     permits: Arc<Semaphore>,
-    connections: Vec<Weak<Connection>>,
+    /// Lock this list before a connection's state.
+    connections: Arc<Mutex<Vec<Weak<Connection>>>>,
 }
 
 /// One connection, as its socket, its handler and the listener share it.
@@ -71,6 +77,7 @@ pub struct Connection {
     pub state: Mutex<State>,
     network: IpAddr,
     evicted: Notify,
+    admission: Admission,
 }
 
 pub struct State {
@@ -83,6 +90,8 @@ pub struct State {
     /// The received part of the next request's head.
     pub head_bytes: usize,
     since: Instant,
+    /// The latest request has waited, or has got its answer, without a login.
+    was_anonymous: bool,
     /// `None` after the eviction.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -114,11 +123,11 @@ impl Owner {
 impl Admission {
     pub fn new() -> Admission {
         // No shares: `evict` takes permits back from the largest owner.
-        Admission { permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), connections: Vec::new() }
+        Admission { permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), connections: Arc::default() }
     }
 
     /// Waits until the listener has room for a connection from `address`.
-    pub async fn enter(&mut self, address: IpAddr) -> Arc<Connection> {
+    pub async fn enter(&self, address: IpAddr) -> Arc<Connection> {
         let permit = loop {
             if self.permits.available_permits() == 0 {
                 self.evict();
@@ -129,12 +138,20 @@ impl Admission {
         };
         let network = network(address);
         let since = Instant::now();
-        let deadline = Some(since + FIRST_HEAD_MAX);
-        let owner = Owner::Address(network);
-        let state = State { owner, phase: Phase::Idle, deadline, waker: None, head_bytes: 0, since, permit };
-        let connection = Arc::new(Connection { state: Mutex::new(state), network, evicted: Notify::new() });
-        self.connections.retain(|connection| connection.strong_count() > 0);
-        self.connections.push(Arc::downgrade(&connection));
+        let state = Mutex::new(State {
+            owner: Owner::Address(network),
+            phase: Phase::Idle,
+            deadline: Some(since + FIRST_HEAD_MAX),
+            waker: None,
+            head_bytes: 0,
+            since,
+            was_anonymous: false,
+            permit,
+        });
+        let connection = Arc::new(Connection { state, network, evicted: Notify::new(), admission: self.clone() });
+        let mut connections = self.connections.lock();
+        connections.retain(|connection| connection.strong_count() > 0);
+        connections.push(Arc::downgrade(&connection));
         connection
     }
 
@@ -153,18 +170,32 @@ impl Admission {
     /// Evicts as a full listener would, once every connection has had its grace.
     #[cfg(test)]
     pub fn evict_after_grace(&self) {
-        self.connections.iter().filter_map(Weak::upgrade).for_each(|it| it.state.lock().since -= GRACE);
+        self.connections.lock().iter().filter_map(Weak::upgrade).for_each(|it| it.state.lock().since -= GRACE);
         self.evict();
     }
 
-    /// `None` while all connections of the largest owner are within their grace.
-    fn choose_victim(&self) -> Option<Arc<Connection>> {
-        let candidates = self.connections.iter().filter_map(Weak::upgrade).filter_map(|connection| {
+    fn candidates(&self) -> Vec<Candidate> {
+        let connections = self.connections.lock();
+        let candidates = connections.iter().filter_map(Weak::upgrade).filter_map(|connection| {
             let state = Some(connection.state.lock()).filter(|state| state.is_evictable())?;
             let State { phase, since, .. } = *state;
             Some(Candidate { owner: state.owner.clone(), phase, since, connection: connection.clone() })
         });
-        let candidates: Vec<Candidate> = candidates.collect();
+        candidates.collect()
+    }
+
+    /// True if `owner` holds fewer evictable connections than the average party. The largest party never does.
+    fn is_below_average(&self, owner: &Owner) -> bool {
+        let candidates = self.candidates();
+        let parties = || candidates.iter().map(|it| it.owner.party());
+        let Usage { total, own } = Usage::count(parties(), owner.party());
+        let party_count = parties().collect::<BTreeSet<_>>().len() as u64;
+        own < total / party_count.max(1)
+    }
+
+    /// `None` while all connections of the largest owner are within their grace.
+    fn choose_victim(&self) -> Option<Arc<Connection>> {
+        let candidates = self.candidates();
         let (party, _) = largest_owner(candidates.iter().map(|it| (it.owner.party(), 1)))?;
         let of_party = candidates.iter().filter(|it| it.owner.party() == party);
         let (owner, _) = largest_owner(of_party.map(|it| (&it.owner, 1)))?;
@@ -179,6 +210,13 @@ impl Connection {
         self.state.lock().begin(Phase::Waiting, None);
         // A proxy sends the requests of many users on one connection.
         self.state.lock().owner = Owner::Address(self.network);
+        let mut was_anonymous = false;
+        let mut handler = pin!(handler);
+        let handler = poll_fn(|context| {
+            let step = handler.as_mut().poll(context);
+            was_anonymous |= self.state.lock().owner.party().is_none();
+            step
+        });
         let answer = tokio::select! {
             biased;
             () = self.evicted.notified() => None,
@@ -187,6 +225,7 @@ impl Connection {
         let mut state = self.state.lock();
         let timeout = if state.is_evicted() { REFUSAL_TIME_MAX } else { IDLE_MAX };
         state.begin(Phase::Idle, Some(timeout));
+        state.was_anonymous = was_anonymous;
         answer
     }
 
@@ -197,10 +236,21 @@ impl Connection {
         !state.is_evicted()
     }
 
-    /// True if the connection must close after its answer. On a full listener, a client that keeps sending requests
-    /// would always be within its grace.
+    /// True if the connection must close after its answer.
+    ///
+    /// A client that keeps sending requests is always within its grace, so a full listener could never evict it. Every
+    /// connection that eviction may be waiting for therefore closes by itself: those of the large parties, and those
+    /// whose request counted as anonymous. The latter include a request that has waited for a valid login, because a
+    /// user with slow logins fills the listener without ever looking large.
     pub fn must_close(&self) -> bool {
-        self.state.lock().permit.as_ref().is_none_or(|permit| permit.semaphore().available_permits() == 0)
+        let state = self.state.lock();
+        if state.is_evicted() {
+            return true;
+        }
+        let was_anonymous = state.was_anonymous;
+        let owner = state.owner.clone();
+        drop(state);
+        self.admission.permits.available_permits() == 0 && (was_anonymous || !self.admission.is_below_average(&owner))
     }
 }
 
@@ -230,7 +280,7 @@ mod tests {
     async fn eviction_takes_from_the_largest_owner_and_spares_operations_and_the_operator() {
         let stranger = |last| Owner::Address([192, 0, 2, last].into());
         let ann = || Owner::User("ann".into());
-        let mut admission = Admission::new();
+        let admission = Admission::new();
         let mut connections = Vec::new();
         for (owner, phase) in [
             (Owner::Operator, Phase::Waiting),
@@ -253,5 +303,44 @@ mod tests {
         }
         assert!(admission.choose_victim().is_none());
         assert!(!connections[3].begin_operation());
+    }
+
+    /// Opens `count` connections, on each of which `user` logs in at once.
+    async fn connect(admission: &Admission, user: &str, count: usize) -> Vec<Arc<Connection>> {
+        let mut connections = Vec::new();
+        for _ in 0..count {
+            let connection = admission.enter([192, 0, 2, 0].into()).await;
+            connection.serve(async { connection.state.lock().owner = Owner::User(user.into()) }).await;
+            connections.push(connection);
+        }
+        connections
+    }
+
+    #[tokio::test]
+    async fn a_full_listener_closes_the_connections_of_large_users_and_of_anonymous_requests() {
+        let admission = Admission::new();
+        let ann = connect(&admission, "ann", 3).await;
+        let eve = connect(&admission, "eve", CONNECTIONS_MAX - 4).await;
+        ann[1].serve(async {}).await;
+        let slow_login = async {
+            tokio::task::yield_now().await;
+            ann[2].state.lock().owner = Owner::User("ann".into());
+        };
+        ann[2].serve(slow_login).await;
+        assert!(!ann.iter().chain(&eve).any(|it| it.must_close()), "the listener has room");
+        let bob = connect(&admission, "bob", 1).await;
+        assert!(!ann[0].must_close() && !bob[0].must_close());
+        assert!(ann[1].must_close() && ann[2].must_close());
+        assert!(eve.iter().all(|it| it.must_close()));
+    }
+
+    #[tokio::test]
+    async fn a_listener_that_is_full_of_small_users_closes_all_connections() {
+        let admission = Admission::new();
+        let mut connections = connect(&admission, "ann", 2).await;
+        for number in 2..CONNECTIONS_MAX {
+            connections.extend(connect(&admission, &number.to_string(), 1).await);
+        }
+        assert!(connections.iter().all(|it| it.must_close()));
     }
 }

@@ -403,3 +403,28 @@ fn half_sent_requests_do_not_block_a_health_check() {
     assert_eq!(node.get("/readyz").0, 200);
     assert!(start.elapsed().as_secs() < 4, "the container's health check waits for 4 seconds");
 }
+
+#[test]
+fn a_user_with_few_connections_keeps_them_on_a_full_listener() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    // The answer to HEAD has no body.
+    let stays_open = |stream: &mut TcpStream, path: &str, login: &str| {
+        stream.set_read_timeout(Some(LONG)).unwrap();
+        stream.write_all(format!("HEAD {path} HTTP/1.1\r\nHost: localhost\r\n{login}\r\n").as_bytes()).unwrap();
+        let lines = BufReader::new(stream).lines().map(Result::unwrap);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        assert_eq!(head[0], "HTTP/1.1 200 OK");
+        !head.iter().any(|line| line == "connection: close")
+    };
+    let connect = || TcpStream::connect(node.http).unwrap();
+    let guest = format!("{AS_GUEST}\r\n");
+    let mut lasting = connect();
+    assert!(stays_open(&mut lasting, "/v1/topics", &guest));
+    let mut crowd: Vec<TcpStream> = (0..254).map(|_| connect()).collect();
+    assert!(crowd.iter_mut().all(|stream| stays_open(stream, "/readyz", "")), "the listener has room");
+    let mut newcomer = connect();
+    assert!(stays_open(&mut newcomer, "/v1/topics", &guest));
+    assert!(stays_open(&mut lasting, "/v1/topics", &guest));
+    assert!(!stays_open(&mut crowd[0], "/readyz", ""), "the listener is full");
+}
