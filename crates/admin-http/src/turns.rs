@@ -16,13 +16,16 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore};
 
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// An operation that never waits returns to its task after this time, so that a timeout or an eviction can end it.
 const TIME_SLICE: Duration = Duration::from_millis(20);
+/// The lower bound of [`threads_max`]. It is an owner's share of a pool of four, where nobody then waits for a thread.
+const THREADS_MIN: usize = 3;
 
 /// Operations of different pools never wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +60,8 @@ struct Queue {
 struct Request {
     owner: Owner,
     granted: Notify,
+    /// All requests of one owner in one queue share these [`threads_max`] permits.
+    threads: Arc<Semaphore>,
 }
 
 /// The right to run one operation. Dropping the value passes the turn on.
@@ -67,9 +72,27 @@ pub struct OperationPermit<'a> {
 }
 
 impl OperationPermit<'_> {
+    /// Runs an operation, which holds one of its owner's threads while it computes, and none while it waits.
     pub async fn run<T>(self, operation: impl Future<Output = T>) -> T {
-        aside(operation).await
+        let threads = &self.request.threads;
+        let mut operation = pin!(aside(operation));
+        let mut thread = pin!(threads.acquire());
+        poll_fn(|context| {
+            let _thread = ready!(thread.as_mut().poll(context));
+            thread.set(threads.acquire());
+            operation.as_mut().poll(context)
+        })
+        .await
     }
+}
+
+/// The threads on which one owner's operations of one pool may compute at once.
+///
+/// The system divides the processors evenly among threads. An owner has dozens of turns in [`Pool::Waits`], and even
+/// those operations compute, for example to render a page. With a thread for each of them, the runtime's workers would
+/// get too little time to accept connections and to serve other owners.
+fn threads_max() -> usize {
+    Handle::current().metrics().num_workers().max(THREADS_MIN)
 }
 
 /// Runs an operation. Another thread takes over the runtime's other tasks while the operation computes, so a slow
@@ -136,18 +159,18 @@ impl Turns {
     /// Waits for a turn. Returns `None` after `WAIT_MAX`.
     pub async fn take(&self, pool: Pool, owner: Owner) -> Option<OperationPermit<'_>> {
         let reserved_for = matches!(owner, Owner::Operator | Owner::Worker).then(|| owner.clone());
-        let request = Arc::new(Request { owner, granted: Notify::new() });
+        let key = QueueKey { pool, reserved_for };
+        let request = self.change(&key, |queue| queue.add(owner));
         // The permit exists from here on, so a request that gives up leaves the queue.
-        let permit = OperationPermit { turns: self, key: QueueKey { pool, reserved_for }, request: request.clone() };
-        self.change(&permit.key, |queue| queue.waiting.push(request.clone()));
+        let permit = OperationPermit { turns: self, key, request: request.clone() };
         tokio::time::timeout(WAIT_MAX, request.granted.notified()).await.ok().map(|()| permit)
     }
 
     /// Changes a queue, and grants the turns that are possible afterwards.
-    fn change(&self, key: &QueueKey, change: impl FnOnce(&mut Queue)) {
+    fn change<T>(&self, key: &QueueKey, change: impl FnOnce(&mut Queue) -> T) -> T {
         let mut queues = self.0.lock();
         let queue = queues.entry(key.clone()).or_default();
-        change(queue);
+        let outcome = change(queue);
         while let Some(at) = queue.waiting.iter().position(|next| key.pool.limit().admits(queue.usage(&next.owner))) {
             let next = queue.waiting.remove(at);
             // The owner's other requests go behind those of all other owners.
@@ -155,10 +178,20 @@ impl Turns {
             next.granted.notify_one();
             queue.running.push(next);
         }
+        outcome
     }
 }
 
 impl Queue {
+    fn add(&mut self, owner: Owner) -> Arc<Request> {
+        let sibling = self.running.iter().chain(&self.waiting).find(|other| other.owner == owner);
+        // No shares: the permits belong to one owner.
+        let threads = sibling.map_or_else(|| Arc::new(Semaphore::new(threads_max())), |it| it.threads.clone());
+        let request = Arc::new(Request { owner, granted: Notify::new(), threads });
+        self.waiting.push(request.clone());
+        request
+    }
+
     fn usage(&self, owner: &Owner) -> Usage {
         Usage::count(self.running.iter().map(|request| &request.owner), owner)
     }
@@ -243,6 +276,40 @@ mod tests {
             turn.run(async move { receiver.recv_timeout(WAIT_MAX) }).await
         });
         assert_eq!(operation.await.unwrap(), Ok(()));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn an_owner_computes_on_few_threads_and_holds_none_while_it_waits() {
+        let turns = Turns::default();
+        let turn = async |name: &str| turns.take(Pool::Waits, Owner::User(name.into())).await.unwrap();
+        let context = &mut Context::from_waker(Waker::noop());
+        let mut waiting = Vec::new();
+        for _ in 0..THREADS_MIN {
+            let mut operation = Box::pin(turn("eve").await.run(std::future::pending::<()>()));
+            assert!(operation.as_mut().poll(context).is_pending());
+            waiting.push(operation);
+        }
+        let began = std::sync::mpsc::channel();
+        let end = Mutex::new(());
+        let mut computing = Vec::new();
+        for _ in 0..THREADS_MIN {
+            computing.push(turn("eve").await.run(async {
+                began.0.send(()).unwrap();
+                drop(end.lock());
+            }));
+        }
+        let mut further = pin!(turn("eve").await.run(async {}));
+        let other = pin!(turn("ann").await.run(async {}));
+        std::thread::scope(|scope| {
+            let _until_end = end.lock();
+            for operation in computing {
+                scope.spawn(|| pin!(operation).poll(&mut Context::from_waker(Waker::noop())));
+                began.1.recv_timeout(WAIT_MAX).unwrap();
+            }
+            assert!(further.as_mut().poll(context).is_pending());
+            assert!(other.poll(context).is_ready());
+        });
+        further.await;
     }
 
     #[tokio::test]
