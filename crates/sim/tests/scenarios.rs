@@ -124,6 +124,11 @@ fn the_late_join_of_a_closed_connection_may_take_its_member_into_the_next_genera
 }
 
 #[test]
+fn a_leave_whose_answer_a_restart_has_lost_may_end_the_generation() {
+    clean("cluster", 1_799_564_965_942..1_799_564_965_943, 1);
+}
+
+#[test]
 fn a_history_that_a_full_log_could_not_store_makes_no_orphans_after_a_trim() {
     clean("mirrors", 1_799_098_097_732..1_799_098_097_733, 1);
 }

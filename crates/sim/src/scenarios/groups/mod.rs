@@ -514,11 +514,13 @@ impl<'a> Run<'a> {
         None
     }
 
-    /// Expects each group to keep its generation from now on, unless an absent member is about to return.
+    /// Expects each group to keep its generation from now on, unless an absent member is about to return, or a member
+    /// may have left. The broker can store a LeaveGroup that is in flight, and die before it answers.
     fn hold_steady(&mut self) {
         let soon_us = self.world.clock.us() + 2 * self.options.session_timeout_ms * 1000;
+        let changes = |member: &Member| member.comes_back_before(soon_us) || member.may_have_left;
         for group in 0..self.options.members.len() as u32 {
-            if self.members().any(|(_, member)| member.group == group && member.comes_back_before(soon_us)) {
+            if self.members().any(|(_, member)| member.group == group && changes(member)) {
                 continue;
             }
             let generation = self
