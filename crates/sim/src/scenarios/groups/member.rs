@@ -60,8 +60,6 @@ pub struct Member {
     pub rejoins: bool,
     /// If set, the member leaves and stays away for this long.
     pub leaves_for_us: Option<u64>,
-    /// It has sent a LeaveGroup, and does not know whether the broker has stored it.
-    pub may_have_left: bool,
     pub owned: BTreeMap<Key, Owned>,
     /// The sync operation behind the current assignment, and the total number of partitions it assigned.
     pub handed: Option<(Op, u64)>,
@@ -98,7 +96,6 @@ impl Member {
             commits: false,
             rejoins: false,
             leaves_for_us: None,
-            may_have_left: false,
             owned: BTreeMap::new(),
             handed: None,
             who,
@@ -130,6 +127,12 @@ impl Member {
     /// Whether the member is away and returns before `us`.
     pub fn comes_back_before(&self, us: u64) -> bool {
         self.phase == Phase::Away && self.away_until_us < us
+    }
+
+    /// Whether the member has sent a LeaveGroup, and does not know whether the broker has stored it. Nothing else
+    /// takes `secure` from a member that stays stable.
+    pub fn may_have_left(&self) -> bool {
+        self.phase == Phase::Stable && !self.secure
     }
 
     /// Whether membership is certain from `since_us` until now.
@@ -185,7 +188,6 @@ impl Member {
 
     /// Drops out of the group and schedules a rejoin.
     fn fall_out(&mut self, keeps_id: bool, at_us: u64) {
-        self.may_have_left = false;
         self.phase = Phase::Out;
         self.rejoin_us = at_us;
         self.rejoins = false;
@@ -713,7 +715,6 @@ impl Run<'_> {
         };
         let Some(member) = self.member(client) else { return };
         member.secure = false;
-        member.may_have_left = true;
         let who = member.who.clone();
         let mut request = LeaveGroupRequest::default().with_group_id(group_name(who.group));
         if version >= 3 {

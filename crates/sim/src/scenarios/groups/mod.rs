@@ -518,7 +518,7 @@ impl<'a> Run<'a> {
     /// may have left. The broker can store a LeaveGroup that is in flight, and die before it answers.
     fn hold_steady(&mut self) {
         let soon_us = self.world.clock.us() + 2 * self.options.session_timeout_ms * 1000;
-        let changes = |member: &Member| member.comes_back_before(soon_us) || member.may_have_left;
+        let changes = |member: &Member| member.comes_back_before(soon_us) || member.may_have_left();
         for group in 0..self.options.members.len() as u32 {
             if self.members().any(|(_, member)| member.group == group && changes(member)) {
                 continue;
